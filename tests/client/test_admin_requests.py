@@ -1,0 +1,238 @@
+"""Admin calls for topics, configs, replicas, quotas, users and ACLs: what they ask for, and what they report."""
+
+from hashlib import pbkdf2_hmac
+from types import SimpleNamespace
+
+from nebula import errors as raised
+from nebula.client import Acl, AclFilter
+from nebula.client.core import admin, apis
+from nebula.client.core.acls import ACLS_PER_REQUEST
+from nebula.client.reports import UnknownReport, require_report
+from nebula.model import TopicPartition
+from nebula.wire import errors
+from tests.client.assigning_coordinator import AssigningCoordinator
+from tests.client.scripted import DISCONNECT, ScriptedCase, config_response, one_partition, one_row
+
+TIER = "quick"
+
+STARS = TopicPartition("stars", 0)
+DENIED = errors.CLUSTER_AUTHORIZATION_FAILED
+ACL = Acl("User:bob", "read", "topic", "stars")
+
+
+class RefusalTests(ScriptedCase):
+    def test_every_refusal_is_raised(self):
+        """If this failed, a refused change would seem to be made, or a refused list would seem to be empty."""
+        whole, row, partition = {"error_code": DENIED}, one_row(DENIED), one_partition(DENIED)
+        for api_key, response, method, *arguments in (
+            (apis.CREATE_TOPICS, row, "create_topic", "stars"),
+            (apis.DELETE_TOPICS, row, "delete_topic", "stars"),
+            (apis.CREATE_PARTITIONS, row, "add_partitions", "stars", 2),
+            (apis.DELETE_RECORDS, partition, "delete_records", "stars", 0, 1),
+            (apis.LIST_OFFSETS, partition, "offsets", "stars"),
+            (apis.DESCRIBE_CONFIGS, row, "topic_configs", "stars"),
+            (apis.DESCRIBE_CONFIGS, row, "node_configs", 1),
+            (apis.DESCRIBE_CONFIGS, row, "report", "cluster"),
+            (apis.ALTER_CONFIGS, row, "alter_topic_configs", "stars", {"a": 1}),
+            (apis.ALTER_CONFIGS, row, "order", 1, "token"),
+            (apis.ALTER_REASSIGNMENTS, whole, "move_replicas", {STARS: [1]}),
+            (apis.ALTER_REASSIGNMENTS, partition, "move_replicas", {STARS: [1]}),
+            (apis.LIST_REASSIGNMENTS, whole, "moving"),
+            (apis.UNREGISTER_BROKER, whole, "remove_node", 1),
+            (apis.DESCRIBE_QUOTAS, whole, "quotas"),
+            (apis.ALTER_QUOTAS, row, "alter_quota", {"user": "bob"}, {"producer_byte_rate": 1}),
+            (apis.DESCRIBE_USERS, whole, "users"),
+            (apis.ALTER_USERS, row, "set_password", "bob", "secret"),
+            (apis.DESCRIBE_ACLS, whole, "acls"),
+            (apis.CREATE_ACLS, row, "add_acls", [ACL]),
+            (apis.DELETE_ACLS, row, "remove_acls", AclFilter()),
+            (apis.LIST_GROUPS, whole, "groups"),
+            (apis.DESCRIBE_GROUPS, row, "describe_group", "g"),
+            (apis.DELETE_GROUPS, row, "delete_group", "g"),
+            (apis.OFFSET_FETCH, partition, "group_offsets", "g"),
+            (apis.OFFSET_DELETE, whole, "delete_group_offsets", "g", [STARS]),
+            (apis.OFFSET_DELETE, partition, "delete_group_offsets", "g", [STARS]),
+            (apis.DESCRIBE_PRODUCERS, partition, "open_transactions"),
+        ):
+            self.respond(api_key, response)
+            self.fails(raised.NotAuthorised, getattr(self.client, method)(*arguments))
+
+    def test_lost_response_excuses_no_other_error(self):
+        """If this failed, any refusal of a repeated request would count as success."""
+        self.respond(apis.DELETE_TOPICS, DISCONNECT, one_row(DENIED))
+        self.fails(raised.NotAuthorised, self.client.delete_topic("stars"))
+
+    def test_refused_report(self):
+        """If this failed, a tool would take a refusal for a report without problems."""
+
+        def required(report):
+            return require_report(SimpleNamespace(report=lambda *_path, **_options: report), "cluster")
+
+        for code, kind in (("NEB-2401", UnknownReport), ("NEB-2402", raised.InvalidRequest)):
+            self.assertIs(type(self.assertRaises(kind, required, {"error": {"code": code, "text": ""}})), kind)
+        for report in (None, [], {"error": "", "state": "running"}):
+            self.assertEqual(required(report), report)
+
+
+class TopicTests(ScriptedCase):
+    def test_topic_is_deleted_by_its_id(self):
+        """If this failed, a late request could delete a later topic of the same name."""
+        topic_id = AssigningCoordinator(self.world).topic_id("stars")
+        self.respond(apis.DELETE_TOPICS, one_row(errors.REQUEST_TIMED_OUT), one_row(errors.UNKNOWN_TOPIC_ID))
+        self.result(self.client.delete_topic("stars"))
+        self.fails(raised.NoSuchTopic, self.client.delete_topic("missing"))
+        rows = [body["topics"] for body in self.sent(apis.DELETE_TOPICS)]
+        self.assertEqual(rows, [[{"name": None, "topic_id": topic_id}]] * 2)
+        self.assertNotIn("stars", self.core.cluster.metadata.topics)
+
+    def test_creation_returns_when_the_topic_is_usable(self):
+        """If this failed, the metadata of a deleted topic would pass for the new one."""
+        self.result(self.client.topics())
+        self.world.logs.clear()
+        self.respond(apis.CREATE_TOPICS, one_row())
+        created = self.client.create_topic("stars", 2, 3, {"a": 0, "b": None})
+        self.world.run(0.2)
+        self.assertNoResult(created)
+        self.world.topic("stars", 2)
+        self.result(created)
+        (body,) = self.sent(apis.CREATE_TOPICS)
+        (row,) = body["topics"]
+        self.assertEqual((row["num_partitions"], row["replication_factor"], body["validate_only"]), (2, 3, False))
+        self.assertEqual(row["configs"], [{"name": "a", "value": "0"}])
+
+    def test_added_partitions(self):
+        """If this failed, the request would be a dry run, or have another number."""
+        self.respond(apis.CREATE_PARTITIONS, one_row())
+        self.result(self.client.add_partitions("stars", 4))
+        (body,) = self.sent(apis.CREATE_PARTITIONS)
+        self.assertEqual((body["topics"][0]["count"], body["validate_only"]), (4, False))
+
+    def test_deleted_records(self):
+        """If this failed, other records than the named ones would be deleted."""
+        self.begin(partitions=2)
+        self.respond(apis.DELETE_RECORDS, one_partition(low_watermark=9))
+        self.assertEqual(self.result(self.client.delete_records("stars", 1, 7)), 9)
+        self.fails(raised.InvalidArgument, self.client.delete_records("stars", 1, -2))
+        (body,) = self.sent(apis.DELETE_RECORDS)
+        self.assertEqual(body["topics"], [{"name": "stars", "partitions": [{"partition_index": 1, "offset": 7}]}])
+
+    def test_lists_of_topics(self):
+        """If this failed, internal, failed or deleted topics would be listed."""
+        self.assertEqual(self.result(self.client.topics()), ["stars"])
+        rows = [{"name": "a"}, {"name": "b", "is_internal": True}, {"name": "c", "error_code": DENIED}]
+        self.always(apis.METADATA, {"brokers": [{"node_id": 1, **self.world.nodes[1]._asdict()}], "topics": rows})
+        for internal, names in ((False, ["a"]), (True, ["a", "b"])):
+            self.assertEqual(self.result(self.client.topics(internal=internal)), names)
+            self.assertEqual([each.name for each in self.result(self.client.describe_topics(internal=internal))], names)
+        self.assertEqual([each.name for each in self.result(self.client.describe_topics(["b", "c"]))], ["b"])
+        self.assertEqual(self.result(self.client.describe_topics([])), [])
+        self.assertEqual(self.world.call(self.core.cluster.missing_topics(list("acd"), self.core.deadline(1))), ["d"])
+        self.fails(raised.NotAuthorised, self.client.describe_topic("c"))
+        self.fails(raised.TimedOut, self.client.leader(timeout=0.2), "no controller")
+
+    def test_only_none_resets_a_config(self):
+        """If this failed, a config of 0 would be removed, or another resource would be changed."""
+        self.always(apis.ALTER_CONFIGS, one_row())
+        for method, name, resource, prefix in (
+            (self.client.alter_topic_configs, "stars", (admin.TOPIC, "stars"), ""),
+            (self.client.alter_group_configs, "g", (admin.GROUP, "g"), ""),
+            (self.client.alter_group_configs, None, (admin.BROKER, ""), "group."),
+        ):
+            self.result(method(name, {"a": 0, "b": None}))
+            body = self.sent(apis.ALTER_CONFIGS)[-1]
+            (row,) = body["resources"]
+            self.assertEqual((row["resource_type"], row["resource_name"], body["validate_only"]), (*resource, False))
+            changes = [(each["name"], each["config_operation"], each["value"]) for each in row["configs"]]
+            self.assertEqual(changes, [(prefix + "a", admin.SET, "0"), (prefix + "b", admin.DELETE, None)])
+
+    def test_which_configs_are_defaults(self):
+        """If this failed, a backup would omit a config that was set."""
+        for source, *defaults in ((1, False, True), (3, False, True), (5, True, True), (8, True, False)):
+            self.always(apis.DESCRIBE_CONFIGS, config_response("a", "1", source))
+            calls = self.client.topic_configs("stars"), self.client.group_configs("g")
+            self.assertEqual([self.result(each)["a"].default for each in calls], defaults)
+
+
+class ReplicaTests(ScriptedCase):
+    def test_reassignments(self):
+        """If this failed, a cancellation would be a move to no node, or a leaving replica would be in the goal."""
+        self.respond(apis.ALTER_REASSIGNMENTS, {})
+        self.result(self.client.move_replicas({STARS: [3, 1], ("stars", 1): None}))
+        rows = self.sent(apis.ALTER_REASSIGNMENTS)[0]["topics"][0]["partitions"]
+        self.assertEqual([(row["partition_index"], row["replicas"]) for row in rows], [(0, [3, 1]), (1, None)])
+        listed = one_partition(replicas=[1, 2, 3], adding_replicas=[3], removing_replicas=[2])
+        self.respond(apis.LIST_REASSIGNMENTS, listed)
+        self.assertEqual(self.result(self.client.moving()), {STARS: ([1, 3], [3], [2])})
+
+    def test_quorums(self):
+        """If this failed, a node would seem safe to stop although a quorum needs it."""
+        self.result(self.client.topics())
+        voters = [{"replica_id": n, "last_caught_up_timestamp": at} for n, at in ((1, 5), (2, 0), (3, -1), (4, -1))]
+        for tp in (STARS, admin.CONTROLLER):
+            described = one_partition(topic=tp.topic, current_voters=voters)
+            self.respond(apis.DESCRIBE_QUORUM, described, one_partition(errors.NOT_LEADER_OR_FOLLOWER), DISCONNECT)
+            found = [self.result(self.client.quorums([tp, ("leaderless", 0)])) for _ in range(3)]
+            self.assertEqual((found, found[0][tp].needed), ([{tp: ([1, 2, 3, 4], [1, 2])}, {}, {}], 3))
+
+
+class SecurityTests(ScriptedCase):
+    def test_only_none_removes_a_quota(self):
+        """If this failed, setting a quota would remove it, or change nothing."""
+        self.respond(apis.ALTER_QUOTAS, one_row())
+        self.result(self.client.alter_quota({"user": None}, {"a": 5, "b": 0, "c": None}))
+        (body,) = self.sent(apis.ALTER_QUOTAS)
+        changes = [(each["value"], each["remove"]) for each in body["entries"][0]["ops"]]
+        self.assertEqual((changes, body["validate_only"]), ([(5, False), (0, False), (0, True)], False))
+
+    def test_password_is_set_for_both_mechanisms(self):
+        """If this failed, the old password would stay valid for one mechanism, or an unusable one would be set."""
+        self.always(apis.ALTER_USERS, one_row())
+        for password in ("", "a\n", "\ufb01"):
+            self.fails(raised.InvalidArgument, self.client.set_password("bob", password))
+        self.result(self.client.set_password("bob", "secret"))
+        rows = {row["mechanism"]: row for body in self.sent(apis.ALTER_USERS) for row in body["upsertions"]}
+        for bits in (256, 512):
+            row = rows[admin.MECHANISMS[f"SCRAM-SHA-{bits}"]]
+            expected = pbkdf2_hmac(f"sha{bits}", b"secret", row["salt"], row["iterations"])
+            self.assertEqual((row["name"], row["salted_password"]), ("bob", expected))
+
+    def test_removal_deletes_all_credentials_of_one_user(self):
+        """If this failed, a removed user could still authenticate."""
+        both = [{"mechanism": number} for number in admin.MECHANISMS.values()]
+        self.always(apis.DESCRIBE_USERS, {"results": [{"user": "alice"}, {"user": "bob", "credential_infos": both}]})
+        self.always(apis.ALTER_USERS, one_row())
+        self.assertEqual([self.result(self.client.remove_user(name)) for name in ("bo", "bob")], [False, True])
+        deleted = [row for body in self.sent(apis.ALTER_USERS) for row in body["deletions"]]
+        self.assertEqual(deleted, [{"name": "bob", **each} for each in both])
+
+    def test_acls_have_kafkas_codes(self):
+        """If this failed, a denial would allow, or a rule would cover other names, hosts or operations."""
+        self.always(apis.CREATE_ACLS, one_row())
+        for acl, codes in (
+            (ACL, (3, 2, 3, 3)),
+            (Acl("User:*", "delete", "group", "g", prefix=True, allow=False, host="127.0.0.2"), (6, 3, 4, 2)),
+        ):
+            self.result(self.client.add_acls([acl]))
+            (row,) = self.sent(apis.CREATE_ACLS)[-1]["creations"]
+            fields = "operation", "resource_type", "resource_pattern_type", "permission_type"
+            self.assertEqual(tuple(row[name] for name in fields), codes)
+            self.respond(apis.DESCRIBE_ACLS, {"resources": [row | {"pattern_type": codes[2], "acls": [row]}]})
+            self.assertEqual(self.result(self.client.acls()), [acl])
+
+    def test_filter_of_a_removal(self):
+        """If this failed, more ACLs would be removed than the filter matches."""
+        self.always(apis.DELETE_ACLS, one_row())
+        fields = "principal_filter", "operation", "resource_type_filter", "resource_name_filter", "pattern_type_filter"
+        for wanted, expected in (
+            (AclFilter(), [None, 1, 1, None, 1, 1, None]),
+            (AclFilter("User:a", "write", "topic", "", "literal", False, "*"), ["User:a", 4, 2, "", 3, 2, "*"]),
+        ):
+            self.result(self.client.remove_acls(wanted))
+            (row,) = self.sent(apis.DELETE_ACLS)[-1]["filters"]
+            self.assertEqual([row[name] for name in (*fields, "permission_type", "host_filter")], expected)
+
+    def test_invalid_acl_does_not_keep_others_out(self):
+        """If this failed, a part of a long list would be dropped, or its refusal would."""
+        self.respond(apis.CREATE_ACLS, {"results": [{}, {"error_code": errors.INVALID_REQUEST}]}, one_row())
+        self.fails(raised.InvalidRequest, self.client.add_acls([ACL] * (ACLS_PER_REQUEST + 1)))
+        self.assertEqual([len(body["creations"]) for body in self.sent(apis.CREATE_ACLS)], [ACLS_PER_REQUEST, 1])

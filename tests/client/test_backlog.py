@@ -1,0 +1,106 @@
+"""The order in which a worker's handlers get records, and the commit that describes the finished ones."""
+
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import Message
+from nebula.client.core.backlog import Backlog, WorkItem
+from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.progress import MAX_BITS, MAX_GAPS, HandledOffsets, metadata_of, unfinished_of
+
+TIER = "quick"
+
+
+class BacklogTests(SynchronousTestCase):
+    def add(self, *keys):
+        self.backlog = Backlog(nullcontext())
+        self.backlog.add(items := [WorkItem(None, None, key) for key in keys])
+        return items
+
+    def take_all(self):
+        return list(iter(self.backlog.take, None))
+
+    def test_paused_record_blocks_only_its_key(self):
+        """If this failed, a record would overtake one that waits for its retry."""
+        first, second, third, *others = self.add("a", "a", "a", "b", None, None)
+        self.assertEqual(self.take_all(), [first, *others])
+        self.backlog.pause(first)
+        self.assertEqual((self.take_all(), set(self.backlog.running())), ([], set(others)))
+        self.backlog.resume(first)
+        for item in (first, second, third):
+            self.assertEqual(self.take_all(), [item])
+            self.backlog.settle(item)
+
+    def test_dropped_records_leave_once_and_unfinished(self):
+        """If this failed, a revoked record would be committed, or run beside the next member's."""
+        *dropped, kept = running, paused, _ready, _blocked, _kept = self.add("a", "b", "c", "a", "a")
+        self.assertEqual([self.backlog.take(), self.backlog.take()], [running, paused])
+        self.backlog.pause(paused)
+        self.backlog.drop(dropped.__contains__)
+        self.backlog.resume(paused)
+        self.assertEqual(self.take_all(), [])
+        self.backlog.pause(running)
+        self.backlog.resume(running)
+        self.assertCountEqual(self.backlog.settled, dropped)
+        self.assertEqual((self.take_all(), {each.finished for each in dropped}), ([kept], {False}))
+
+    def test_closed_backlog_hands_out_nothing(self):
+        """If this failed, a record would start during a stop."""
+        items = self.add(None)
+        self.backlog.close()
+        self.backlog.add([WorkItem(None, None, None)])
+        self.assertEqual((self.backlog.ready, self.take_all(), list(self.backlog.settled)), (0, [], items))
+
+
+class ProgressTests(SynchronousTestCase):
+    def fetch(self, offsets, committed=None):
+        """Each record has three bytes."""
+        self.progress = HandledOffsets(SimpleNamespace(token=0, handed=offsets[-1] + 1), committed)
+        self.progress.fetched += (Message("t", 0, offset, 0, b"k", b"vv", ()) for offset in offsets)
+
+    def admit(self, max_records=9999, max_bytes=9999):
+        return [record.offset for record in self.progress.admit(max_records, max_bytes)]
+
+    def left_after(self, *finished):
+        """The offsets below 8 that the next worker would handle."""
+        for offset in finished:
+            self.progress.finish(offset)
+        commit = self.progress.to_commit()
+        unfinished, end = unfinished_of(commit)
+        return [offset for offset in range(commit.offset, 8) if offset in unfinished or offset >= end]
+
+    def test_commit_leaves_exactly_the_unfinished_records(self):
+        """If this failed, a record that is running or only fetched would be skipped."""
+        self.fetch(range(8))
+        self.assertEqual(self.left_after(), list(range(8)))
+        self.assertEqual(self.admit(5), [0, 1, 2, 3, 4])
+        self.assertEqual(self.left_after(3, 1), [0, 2, 4, 5, 6, 7])
+        self.assertEqual(self.left_after(4), [0, 2, 5, 6, 7])
+        self.assertEqual(self.left_after(0, 2), [5, 6, 7])
+
+    def test_inherited_records_stay_unfinished(self):
+        """If this failed, two deployments in a row would skip or repeat records."""
+        self.fetch(range(1, 8), CommittedOffset(1, metadata_of([1, 2, 4], 6)))
+        self.assertEqual((self.admit(1), self.left_after(1)), ([1], [2, 4, 6, 7]))
+        self.assertEqual((self.admit(2), self.left_after(2, 4)), ([2, 4], [6, 7]))
+        self.assertEqual(self.admit(), [6, 7])
+
+    def test_unknown_start_is_not_committed(self):
+        """If this failed, a worker would overwrite its group's offset with -1."""
+        self.assertIsNone(HandledOffsets(SimpleNamespace(token=0, handed=-1), None).to_commit())
+
+    def test_byte_limit(self):
+        """If this failed, large records would fill the memory, or finished ones would keep their space."""
+        self.fetch(range(8))
+        self.assertEqual(self.admit(max_bytes=6), [0, 1])
+        self.progress.finish(1)
+        self.assertEqual(self.admit(max_bytes=6), [2])
+
+    def test_reads_ahead_only_as_far_as_a_commit_can_describe(self):
+        """If this failed, a commit would be too large, or one slow record would stop its partition early."""
+        for count, last in ((MAX_GAPS, MAX_BITS - 1), (MAX_GAPS - 2, MAX_BITS)):
+            self.fetch([*range(count), *range(MAX_BITS - 1, MAX_BITS + 2)])
+            self.assertEqual(self.admit()[-1], last)
+        self.assertEqual(metadata_of(range(0, 2_000_000, 1000), 2_000_000), "")

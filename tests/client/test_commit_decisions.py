@@ -1,0 +1,191 @@
+"""Which records a consumer commits, and when a loop may end normally, on simulated time."""
+
+from types import SimpleNamespace
+
+from nebula import errors as raised
+from nebula.client.core import apis
+from nebula.wire import errors
+from tests.client.coordinator import Coordinator
+from tests.client.scripted import ScriptedCase, one_partition
+
+TIER = "quick"
+
+
+class CommitTests(ScriptedCase):
+    def read(self, **options):
+        """A new member has finished record 0, and works on record 1."""
+        self.begin(heartbeat_interval=0.2, session_timeout=2, retry_max=0.2)
+        self.server = Coordinator(self.world)
+        self.append(b"0", b"1", b"2")
+        self.records = self.result(self.client.consume("stars", group="g", **options))
+        self.record = [self.result(anext(self.records)) for _ in range(2)][-1]
+
+    def committed(self):
+        return self.server.offsets.get(("g", "stars", 0), 0)
+
+    def test_normal_close(self):
+        """If this failed, the current record would be committed without the program's consent."""
+        for options, offset, warnings in (
+            ({}, 1, 1),
+            ({"commit_on_close": False}, 1, 0),
+            ({"commit_on_close": True}, 2, 0),
+            ({"auto_commit": False}, 0, 0),
+        ):
+            for closed in ("records", "client"):
+                self.read(**options)
+                self.result(getattr(self, closed).close())
+                self.assertEqual((self.committed(), self.warnings("batch again")), (offset, warnings))
+                self.assertEqual(len(self.sent(apis.LEAVE_GROUP)), 1)
+
+    def test_close_after_an_exception(self):
+        """If this failed, commit_on_close would commit the record with which the program has failed."""
+
+        async def in_block(closed):
+            async with closed:
+                raise KeyError
+
+        async def in_finally(closed):
+            try:
+                raise KeyError
+            finally:
+                await closed.close()
+
+        for program in (in_block, in_finally):
+            for closed in ("records", "client"):
+                self.read(commit_on_close=True)
+                self.fails(KeyError, program(getattr(self, closed)))
+                self.assertEqual(self.committed(), 1)
+
+    def test_close_while_the_record_may_be_unfinished(self):
+        """If this failed, the record of an abandoned loop or of a running thread would be committed."""
+        for name, value, offset in (
+            ("dropped", True, 1),
+            ("reader", SimpleNamespace(is_alive=lambda: True), 1),
+            ("reader", SimpleNamespace(is_alive=lambda: False), 2),
+        ):
+            self.read(commit_on_close=True)
+            setattr(self.core.group_members()[0], name, value)
+            self.result(self.client.close())
+            self.assertEqual(self.committed(), offset)
+
+    def test_record_that_waits_for_a_retry(self):
+        """If this failed, a commit would include a record whose attempt has failed."""
+
+        async def attempt():
+            async with self.client.dead_letters(self.record, tries=2):
+                raise OSError
+
+        self.read()
+        self.world.topic("stars-dead")
+        for expected in ((1, 1, []), (2, 2, [b"1"]), (2, 2, [b"1"])):
+            self.result(attempt())
+            self.result(self.records.commit())
+            self.record = self.result(anext(self.records))
+            self.assertEqual((self.committed(), self.record.offset, self.values("stars-dead")), expected)
+
+    def test_refused_commit(self):
+        """If this failed, a refused commit would count, or a removed member would keep its partitions."""
+        for code in (errors.UNKNOWN_MEMBER_ID, errors.ILLEGAL_GENERATION, errors.FENCED_INSTANCE_ID):
+            self.read()
+            self.respond(apis.OFFSET_COMMIT, one_partition(code))
+            self.fails(raised.CommitFailed, self.records.commit())
+            self.assertEqual(self.records.assignment(), [])
+        self.read()
+        for code, kind in (
+            (errors.TOPIC_AUTHORIZATION_FAILED, raised.NotAuthorised),
+            (errors.OFFSET_METADATA_TOO_LARGE, raised.OffsetMetadataTooLarge),
+        ):
+            self.respond(apis.OFFSET_COMMIT, one_partition(code))
+            self.fails(kind, self.records.commit())
+        self.result(self.records.commit())
+        self.assertEqual(self.committed(), 2)
+
+    def test_commits_that_cannot_count(self):
+        """If this failed, a commit would undo a seek, or report success without a group or a partition."""
+        self.read()
+        self.fails(raised.NotAssigned, self.records.commit({("stars", 1): 1}))
+        self.fails(raised.CommitFailed, self.result(self.client.consume("stars")).commit())
+        self.respond(apis.OFFSET_COMMIT, one_partition(errors.NOT_COORDINATOR))
+        committing = self.records.commit()
+        self.world.run(0.003)
+        self.records.seek("stars", 0, 0)
+        self.fails(raised.CommitFailed, committing)
+        self.assertEqual(self.result(anext(self.records)).offset, 0)
+        self.result(self.records.close())
+        self.fails(raised.ClientClosed, self.records.commit())
+        self.assertEqual(self.committed(), 0)
+
+    def test_commit_of_offset_zero_counts(self):
+        """If this failed, a group that was reset to the beginning would skip to the end."""
+        self.read()
+        self.result(self.records.commit({("stars", 0): (0, "note")}))
+        self.result(self.records.close())
+        self.assertEqual(list(self.server.offset_metadata.values()), ["note"])
+        records = self.result(self.client.consume("stars", offset="latest", group="g"))
+        self.assertEqual(len(self.result(records.poll(timeout=1))), 3)
+
+    def test_partitions_are_given_up_with_the_session(self):
+        """If this failed, a member that is cut off would read beside its successor, or stop too early."""
+        self.read()
+        self.always(apis.HEARTBEAT, {"error_code": errors.COORDINATOR_NOT_AVAILABLE})
+        self.always(apis.JOIN_GROUP, {"error_code": errors.COORDINATOR_NOT_AVAILABLE})
+        for expected in ([("stars", 0)], []):
+            self.world.run(1.5)
+            self.assertEqual(self.records.assignment(), expected)
+
+    def test_fenced_member_gets_the_error(self):
+        """If this failed, two programs with one instance ID would displace each other in silence."""
+        self.read(instance="one")
+        self.respond(apis.HEARTBEAT, {"error_code": errors.FENCED_INSTANCE_ID})
+        self.world.run(0.5)
+        self.fails(raised.FencedMember, anext(self.records))
+
+
+class CompletenessTests(ScriptedCase):
+    async def read(self, loop_timeout=None, **options):
+        records = await self.client.consume("stars", **options)
+        records._timeout = loop_timeout  # as in the blocking and asyncio clients
+        return [record.offset async for record in records]
+
+    def test_unreadable_partition_does_not_end_a_loop(self):
+        """If this failed, a program would take an outage for the end of its records."""
+        self.begin(timeout=0.5)
+        self.append(b"0")
+        self.assertEqual(self.result(self.read(0.3)), [0])
+        for response in (one_partition(errors.NOT_LEADER_OR_FOLLOWER), {"error_code": errors.NOT_LEADER_OR_FOLLOWER}):
+            self.always(apis.FETCH, response)
+            for options in ({"loop_timeout": 0.3}, {"until_end": True}, {"give_up": 0.2}):
+                self.fails(raised.NotLeader, self.read(**options))
+        self.begin()
+        self.respond(apis.FETCH, one_partition(errors.CORRUPT_MESSAGE))
+        self.fails(raised.CorruptRecords, self.read())
+
+    def test_reactor_shutdown_ends_only_an_endless_loop(self):
+        """If this failed, an interrupted export would seem complete."""
+        self.append(b"0")
+        endless, bounded = (self.result(self.client.consume("stars", until_end=each)) for each in (False, True))
+        self.result(self.client._host._reactor_stops())
+        self.fails(StopAsyncIteration, anext(endless))
+        self.fails(raised.ClientClosed, anext(bounded))
+
+    def test_start_at_and_behind_the_end(self):
+        """If this failed, a wrong offset would look like an empty range."""
+        self.append(b"0")
+        self.assertEqual(self.result(self.read(offset=1, until_end=True)), [])
+        self.fails(raised.OffsetOutOfRange, self.read(offset=2, until_end=True))
+
+    def test_spurious_range_error_does_not_reset(self):
+        """If this failed, a new leader that is briefly behind would make a consumer skip records."""
+        self.append(b"0", b"1")
+        self.respond(apis.FETCH, one_partition(errors.OFFSET_OUT_OF_RANGE))
+        self.assertEqual(self.result(self.read(0.3, reset="latest")), [0, 1])
+
+    def test_isolation_and_topic_creation(self):
+        """If this failed, a consumer would see open transactions, or create a mistyped topic."""
+        for settings, level in (({}, 1), ({"isolation": "read_uncommitted"}, 0)):
+            self.begin(**settings)
+            self.append(b"0")
+            self.result(self.read(until_end=True))
+            requests = self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)
+            self.assertEqual({body["isolation_level"] for body in requests}, {level})
+            self.assertEqual({body["allow_auto_topic_creation"] for body in self.sent(apis.METADATA)}, {False})

@@ -1,0 +1,286 @@
+"""What a queue's worker tells the leader about each job, and what it does when locks or acknowledgements are lost."""
+
+from threading import Event
+
+from nebula.client import Consume, Retry
+from nebula.client.core import apis
+from nebula.client.core.feed import FeedOptions
+from nebula.client.core.job_scheduler import JobSlots
+from nebula.client.core.share_sessions import ACCEPT, ALONE, REJECT, RELEASE, RENEW
+from nebula.errors import ConnectionRefused, CorruptRecords, NotAuthorised
+from nebula.wire import errors
+from tests.client.scripted import DISCONNECT, produced
+from tests.client.scripted_queue import LOCK_S, ManualHandler, QueueCase
+
+TIER = "quick"
+
+LATE, UNSTARTED = {"lock_lost": True}, {"not_started": True}
+
+
+class HandlerOutcomeTests(QueueCase):
+    def work(self, deliveries=1, **options):
+        """Start a worker, whose handler gets job 0."""
+        self.handler, self.stop = ManualHandler(), Event()
+        running = self.client.run(self.handler, "stars", group="g", protocol="share", stop=self.stop, **options)
+        self.offer(0, deliveries=deliveries)
+        self.assertEqual(self.handler.started, [0])
+        return running
+
+    def test_only_finished_jobs_are_accepted(self):
+        """If this failed, a running job between two finished ones would be accepted."""
+        self.work(concurrency=4)
+        self.offer(1, 2, 3)
+        for offset in (3, 0, 2):
+            self.handler.finish(offset)
+        self.assertEqual(self.acknowledged(), [(offset, ACCEPT, {}) for offset in (0, 2, 3)])
+        self.handler.finish(1)
+        self.assertEqual(self.acknowledged(), [(1, ACCEPT, {})])
+
+    def test_failed_job_is_released_with_its_pause(self):
+        """If this failed, a failed job would be accepted, or come back too early."""
+        for deliveries, error, delay_ms in ((1, OSError(), 500), (4, OSError(), 4000), (1, Retry(0.0101), 11)):
+            self.begin()
+            self.work(deliveries)
+            self.handler.fail(0, error)
+            self.assertEqual(self.acknowledged(), [(0, RELEASE, {"delay_ms": delay_ms})])
+            self.assertEqual(self.values("stars-dead"), [])
+
+    def test_last_attempt_becomes_a_dead_letter(self):
+        """If this failed, earlier deliveries or the group's limit would not count."""
+        for deliveries, tries, warnings in ((5, None, 0), (2, 2, 0), (5, 5, 0), (5, 6, 1)):
+            self.begin()
+            self.work(deliveries, tries=tries)
+            self.handler.fail(0, OSError())
+            self.assertEqual((self.acknowledged(), self.values("stars-dead")), ([(0, ACCEPT, {})], [b"0"]))
+            self.assertEqual(self.warnings("is limited by"), warnings)
+
+    def test_refused_dead_letter_releases_the_job(self):
+        """If this failed, a job would be accepted without its dead letter."""
+        running = self.work()
+        self.respond(apis.PRODUCE, produced(errors.TOPIC_AUTHORIZATION_FAILED, "stars-dead"))
+        self.handler.fail(0, ValueError())
+        self.fails(NotAuthorised, running)
+        self.assertEqual([each[:2] for each in self.acknowledged()], [(0, RELEASE)])
+
+    def test_retries_within_the_worker(self):
+        """If this failed, an outage would use a delivery, or a broker without delays would be asked for one."""
+        for error, fields in ((ConnectionRefused(), {}), (OSError(), {"delay_max_ms": 0})):
+            self.begin()
+            self.leaders.fields |= fields
+            self.work(deliveries=5, tries=2)
+            self.handler.fail(0, error)
+            self.assertEqual((self.acknowledged(0.7), self.handler.started), ([], [0, 0]))
+
+    def test_error_that_stops_the_worker_counts_as_a_delivery(self):
+        """If this failed, one job could end workers for ever."""
+        for kind in (OSError, SystemExit):
+            self.begin()
+            running = self.work(errors=KeyError)
+            self.handler.fail(0, kind())
+            self.fails(kind, running)
+            self.assertEqual(self.acknowledged(), [(0, RELEASE, {})])
+
+    def test_interrupted_job_does_not_count(self):
+        """If this failed, a deployment would accept a running job, or use one of its attempts."""
+        for is_raised in (False, True):
+            self.begin()
+            running = self.work(stop_timeout=1)
+            self.stop.set()
+            self.assertEqual(self.acknowledged(), [])
+            if is_raised:
+                self.handler.fail(0, KeyboardInterrupt())
+                self.fails(KeyboardInterrupt, running)
+            else:
+                self.result(running)
+            self.assertEqual(self.acknowledged(), [(0, RELEASE, UNSTARTED | {"interrupted": True})])
+
+    def test_job_with_a_lost_lock_is_not_retried(self):
+        """If this failed, two workers would run one job at the same time."""
+        self.work()
+        self.handler.fail(0, ConnectionRefused())
+        self.leaders.link.end()
+        self.assertEqual((self.acknowledged(1.5), self.handler.started), ([], [0]))
+
+
+class FeedCase(QueueCase):
+    def acquire(self, *offsets, slots=None, concurrency=None):
+        """Start a feed without handlers, and take these jobs from it."""
+        options = FeedOptions(concurrency or len(offsets), None, 100, 1.0, slots=slots)
+        given = Consume(group="g", protocol="share")
+        self.feed = self.world.call(self.core.feed(["stars"], self.core.deadline(None), given, options))
+        self.offer(*offsets)
+        return list(iter(self.feed.backlog.take, None))
+
+    def may_start(self, item):
+        return self.feed.may_start(item, self.world.loop.now)
+
+
+class ConfirmationTests(FeedCase):
+    def test_adjacent_jobs_keep_their_own_outcomes(self):
+        """If this failed, a job would get the acknowledgement of its neighbour."""
+        finished, rejected, delayed, unstarted = items = self.acquire(0, 1, 2, 3)
+        rejected.rejected, delayed.delay, unstarted.started = True, 2.0, False
+        for item in items:
+            self.feed.backlog.settle(item, item is finished)
+        expected = [(0, ACCEPT, {}), (1, REJECT, {}), (2, RELEASE, {"delay_ms": 2000}), (3, RELEASE, UNSTARTED)]
+        self.assertEqual(self.acknowledged(), expected)
+
+    def test_acceptance_is_repeated_until_it_is_confirmed(self):
+        """If this failed, a finished job would run again, or be accepted without end."""
+        for refusals, repeats in (
+            ([], 0),
+            ([errors.INVALID_RECORD_STATE], 1),
+            ([errors.INVALID_REQUEST], 1),
+            ([errors.INVALID_RECORD_STATE, errors.REQUEST_TIMED_OUT], 2),
+            ([errors.INVALID_RECORD_STATE, errors.INVALID_REQUEST], 1),
+        ):
+            self.begin()
+            self.leaders.refusals = refusals
+            self.finish(*self.acquire(0))
+            self.assertEqual(self.acknowledged(1.5), [(0, ACCEPT, {})] + [(0, ACCEPT, LATE)] * repeats)
+            self.assertEqual(self.warnings("may run again"), 0)
+
+    def finish(self, item):
+        self.feed.backlog.settle(item)
+
+    def test_lost_session_accepts_only_finished_jobs(self):
+        """If this failed, a failed job would be accepted after a reconnection, or a finished one would not."""
+        finished, failed = self.acquire(0, 1)
+        self.leaders.link.end()
+        self.respond(apis.SHARE_ACKNOWLEDGE, {"error_code": errors.SHARE_SESSION_NOT_FOUND})
+        self.finish(finished)
+        self.feed.backlog.settle(failed, finished=False)
+        self.assertEqual(self.acknowledged(2), [(0, ACCEPT, LATE)])
+
+    def test_leader_without_late_acceptance(self):
+        """If this failed, Apache Kafka would get acknowledgements without locks, or a repetition would be silent."""
+        self.leaders.fields["accepts_late"] = False
+        self.leaders.refusals = [errors.INVALID_RECORD_STATE]
+        self.finish(*self.acquire(0))
+        self.assertEqual((self.acknowledged(1), self.warnings("1 finished job of")), ([(0, ACCEPT, {})], 1))
+
+    def test_stop_waits_for_the_confirmation(self):
+        """If this failed, a stop would drop an acceptance in silence, or never end."""
+        for refusals, warnings in ((2, 0), (100, 1)):
+            self.begin(request_timeout=1.0)
+            self.leaders.refusals = [errors.REQUEST_TIMED_OUT] * refusals
+            self.finish(*self.acquire(0))
+            self.feed.stop()
+            self.world.call(self.feed.ended(), 2)
+            self.assertEqual(self.warnings("may run again"), warnings)
+            self.assertIn(len(self.acknowledged()), range(3, 13))
+
+    def test_finished_job_is_not_started_again(self):
+        """If this failed, a worker would repeat a job whose acceptance is still unconfirmed."""
+        (item,) = self.acquire(0)
+        self.leaders.refusals = [errors.INVALID_RECORD_STATE]
+        self.finish(item)
+        self.offer(0, deliveries=2)
+        self.assertEqual((self.acknowledged(), self.feed.backlog.take()), ([(0, ACCEPT, {})] * 2, None))
+
+    def test_offset_without_a_record_is_accepted(self):
+        """If this failed, a compacted job would block its partition."""
+        self.assertEqual([item.record.offset for item in self.acquire(4, 5)], [4])
+        self.assertEqual(self.acknowledged(), [(5, ACCEPT, {})])
+
+    def test_corrupt_jobs_are_not_accepted(self):
+        """If this failed, corrupt jobs would be dropped as if compaction had removed them."""
+        self.world.logs["stars", 0].batches[0][-1] ^= 1
+        self.assertEqual((self.acquire(0, 1), self.acknowledged()), ([], []))
+        self.assertIsInstance(self.feed.error, CorruptRecords)
+
+    def test_jobs_that_arrive_during_a_stop_are_released(self):
+        """If this failed, they would wait for their locks to expire, and lose an attempt."""
+        self.acquire(concurrency=1)
+        self.leaders.offered = [(0, 1)]
+        while self.leaders.offered:
+            self.world.loop.run(self.world.loop.next_time())
+        self.feed.stop()
+        self.assertEqual(self.acknowledged(), [(0, RELEASE, UNSTARTED)])
+
+
+class LockTests(FeedCase):
+    def test_lock_lasts_only_if_its_renewal_succeeds(self):
+        """If this failed, a job would start after the leader has given it to another worker."""
+        for refusals, renewals in ((0, 4), (9, 2)):
+            self.begin()
+            self.leaders.refusals = [errors.INVALID_RECORD_STATE] * refusals
+            (item,) = self.acquire(0)
+            self.assertTrue(self.may_start(item))
+            self.assertFalse(self.feed.may_start(item, self.world.loop.now + LOCK_S))
+            self.assertEqual(self.acknowledged(LOCK_S + 2.5), [(0, RENEW, {})] * renewals)
+            self.assertEqual(self.may_start(item), not refusals)
+
+    def test_errors_that_end_the_locks(self):
+        """If this failed, jobs of a former leader would still start."""
+        for code in (errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID):
+            self.begin()
+            first, second = self.acquire(0, 1)
+            self.leaders.refusals = [code]
+            self.feed.backlog.settle(first)
+            self.world.run(0.5)
+            self.assertFalse(self.may_start(second), code)
+
+    def test_locks_end_with_the_connection(self):
+        """If this failed, a new session would be taken to have the locks of the old one."""
+        (item,) = self.acquire(0, concurrency=2)
+        self.respond(apis.SHARE_FETCH, DISCONNECT)
+        self.world.run(1.5)
+        self.assertFalse(self.may_start(item))
+
+    def test_locks_end_with_the_leader(self):
+        """If this failed, a worker would not notice from the metadata that its locks are gone."""
+        self.begin(nodes=2)
+        (item,) = self.acquire(0, concurrency=2)
+        self.world.elect(1)
+        self.core.cluster.refresh(["stars"])
+        self.world.run(0.5)
+        self.assertFalse(self.may_start(item))
+
+    def test_job_that_is_delivered_again_while_it_is_here(self):
+        """If this failed, a job would be in the worker twice, or start although another worker may have run it."""
+        (item,) = self.acquire(0, concurrency=2)
+        self.offer(0, deliveries=2)
+        self.assertEqual((self.feed.backlog.take(), self.may_start(item)), (None, False))
+
+    def test_response_that_is_read_after_a_stall(self):
+        """If this failed, a process that was suspended would start jobs whose locks have expired."""
+        self.acquire(concurrency=1)
+        self.leaders.offered = [(0, 1)]
+        while self.leaders.offered:
+            self.world.loop.run(self.world.loop.next_time())
+        self.world.loop.run(self.world.loop.now + LOCK_S + 1)
+        self.assertFalse(self.may_start(self.feed.backlog.take()))
+
+    def test_removed_member_keeps_its_jobs_only_if_it_may_block(self):
+        """If this failed, a blocked worker would forget locks that it still has."""
+        for may_block in (True, False):
+            self.begin()
+            slots = JobSlots(lambda: 1)
+            slots.may_block = may_block
+            (item,) = self.acquire(0, slots=slots)
+            self.respond(apis.SHARE_HEARTBEAT, {"error_code": errors.UNKNOWN_MEMBER_ID, "assignment": None})
+            self.world.run(1)
+            self.assertEqual(self.may_start(item), may_block)
+            self.assertEqual(self.sent(apis.SHARE_FETCH)[0].get("may_block", False), may_block)
+
+    def test_prefetching_worker_checks_its_leader(self):
+        """If this failed, a full worker would start prefetched jobs long after a change of leader."""
+        for prefetches in (True, False):
+            self.begin()
+            slots = JobSlots(lambda: len(self.leaders.offered))
+            slots.prefetches = prefetches
+            self.acquire(0, slots=slots)
+            self.world.run(0.9)
+            self.assertEqual(len(self.sent(apis.SHARE_ACKNOWLEDGE)), 2 * prefetches)
+
+    def test_nothing_is_fetched_beside_a_job_that_runs_alone(self):
+        """If this failed, a job that crashes its worker would use the attempts of others."""
+        self.acquire(concurrency=3)
+        self.leaders.fields["last_try"] = True
+        self.respond(apis.SHARE_FETCH, {"last_try": True})
+        self.offer(0, 1)
+        (item,) = iter(self.feed.backlog.take, None)
+        self.assertEqual(self.sent(apis.SHARE_FETCH)[-1]["last_tries"], ALONE)
+        self.feed.backlog.settle(item)
+        self.assertEqual((self.acknowledged(), self.feed.backlog.take().record.offset), ([(0, ACCEPT, {})], 1))

@@ -1,0 +1,144 @@
+"""Which dead letters a resend trusts, and how far it commits, on simulated time."""
+
+from nebula.client.core import apis
+from nebula.client.core.acls import Acl, acl_fields
+from nebula.errors import InvalidArgument, NoSuchTopic, NotAuthorised, NotLeader, RecordRefused, ServerError
+from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
+from nebula.wire import errors
+from tests.client.coordinator import Coordinator
+from tests.client.scripted import USUAL, ScriptedCase, one_partition, one_row, produced
+from tests.client.transactor import Transactor
+
+TIER = "quick"
+
+
+class ResendCase(ScriptedCase):
+    def begin(self, access="write", time_ms=0, **settings):
+        """The writer of the topic "dead" has this `access` to "stars", which has one record."""
+        super().begin(topic_wait=0, **settings)
+        self.world.topic("dead")
+        self.groups = Coordinator(self.world)
+        self.transactor = Transactor(self.world, self.groups)
+        self.append(b"real", headers=[("own", b"real")], time_ms=time_ms)
+
+        def acls(body):
+            operation = "write" if body["resource_name_filter"] == "dead" else access
+            return {"resources": [{"acls": [acl_fields(Acl("User:bob", operation, "topic"))]}]}
+
+        self.always(apis.DESCRIBE_ACLS, acls)
+        self.always(apis.DESCRIBE_SHARE, one_row(errors.GROUP_ID_NOT_FOUND))
+
+    def letters(self, *values, offset=0, partition=0, key=None):
+        """None stands for a letter of the broker that has no copy of its job."""
+        prefix = BROKER_PREFIX if values == (None,) else CLIENT_PREFIX
+        facts = {"topic": "stars", "partition": partition, "offset": offset}
+        headers = [(prefix + name, str(fact).encode()) for name, fact in facts.items()]
+        self.append(*values, topic="dead", key=key, headers=headers)
+
+    def resend(self, **options):
+        return self.client.resend_dead_letters("dead", **options)
+
+    def outcome(self):
+        """The committed values, and the offset of the next letter."""
+        return [value for _, value in self.transactor.committed], self.groups.offsets.get(("dead-resent", "dead", 0), 0)
+
+
+class TrustTests(ResendCase):
+    def test_trusted_letters(self):
+        """If this failed, a genuine letter would stay, or go back with headers that its writer may not publish."""
+        for access, value, options, expected in (
+            ("write", b"changed", {}, b"changed"),
+            ("describe", b"changed", {"allow": ["stars"]}, b"changed"),
+            ("read", b"real", {}, b"real"),
+            ("read", None, {}, b"real"),
+            ("write", None, {}, b"real"),
+        ):
+            self.begin(access)
+            self.letters(value)
+            self.assertEqual(self.result(self.resend(**options)), ({"stars": 1}, 0))
+            self.assertEqual((self.outcome(), bool(self.stored()[1].headers)), (([expected], 1), expected == b"real"))
+
+    def test_untrusted_letters(self):
+        """If this failed, a user could have the operator publish to a topic that the user may not write."""
+        for access, value, fields in (
+            ("describe", b"real", {}),
+            ("describe", None, {}),
+            ("read", b"changed", {}),
+            ("read", b"real", {"key": b"changed"}),
+            ("read", b"real", {"offset": 9}),
+            ("read", b"real", {"offset": "none"}),
+        ):
+            self.begin(access)
+            self.letters(value, **fields)
+            for dry_run in (True, False):
+                self.fails(NotAuthorised, self.resend(dry_run=dry_run, allow=["other"]))
+            self.assertEqual(self.outcome(), ([], 0))
+
+    def test_acls_that_cannot_be_read(self):
+        """If this failed, any error would turn the check off, or a cluster without ACLs could not resend."""
+        self.letters(b"a")
+        for code in (errors.SECURITY_DISABLED, errors.CLUSTER_AUTHORIZATION_FAILED):
+            self.respond(apis.DESCRIBE_ACLS, {"error_code": code})
+            self.assertEqual(self.result(self.resend(dry_run=True)), ({"stars": 1}, 0))
+        self.respond(apis.DESCRIBE_ACLS, {"error_code": errors.UNKNOWN_SERVER_ERROR})
+        self.fails(ServerError, self.resend())
+        self.assertEqual(self.outcome(), ([], 0))
+
+    def test_job_that_is_gone(self):
+        """If this failed, a record of a later topic, or the next one after compaction, would run in its place."""
+        for time_ms, base, left in ((MAX_CLOCK_SKEW_MS, 0, 0), (MAX_CLOCK_SKEW_MS + 1, 0, 1), (0, 1, 1)):
+            self.begin(time_ms=time_ms)
+            self.world.logs["stars", 0].batches[0][:8] = base.to_bytes(8)
+            self.letters(None)
+            self.assertEqual((self.result(self.resend()).left, self.outcome()), (left, ([] if left else [b"real"], 1)))
+
+
+class ProgressTests(ResendCase):
+    def test_stops_at_an_untrusted_letter(self):
+        """If this failed, the letters behind it would be skipped, or those before it would be repeated."""
+        self.begin("read")
+        self.letters(b"real", b"changed", b"real")
+        for _ in range(2):
+            self.fails(NotAuthorised, self.resend(), "offset 1 of dead-0")
+            self.assertEqual(self.outcome(), ([b"real"], 1))
+
+    def test_stops_at_a_refused_letter(self):
+        """If this failed, a refused letter would be lost, or hold back earlier ones."""
+        self.begin(acks=0)
+        self.letters(b"a", b"b", b"c")
+        refused = produced(errors.TOPIC_AUTHORIZATION_FAILED)
+        self.respond(apis.PRODUCE, USUAL, refused, USUAL, refused)
+        self.fails(NotAuthorised, self.resend())
+        self.assertEqual(self.outcome(), ([b"a", b"b"], 2))
+        self.assertEqual([self.result(self.resend()) for _ in range(2)], [({"stars": 1}, 0), ({}, 0)])
+
+    def test_without_transactions(self):
+        """If this failed, a user without the transactional ID would lose or repeat letters after a refusal."""
+        self.letters(b"a", b"b", b"c")
+        self.transactor.refuse[apis.INIT_PRODUCER_ID] = [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED] * 2
+        self.respond(apis.PRODUCE, USUAL, produced(errors.INVALID_RECORD))
+        self.fails(RecordRefused, self.resend())
+        self.assertEqual(self.result(self.resend()), ({"stars": 2}, 0))
+        self.assertEqual((self.values()[1:], self.outcome()), ([b"a", b"b", b"c"], ([], 3)))
+        self.assertEqual(self.warnings("without transactions"), 2)
+
+    def test_unreadable_letters(self):
+        """If this failed, a resend would report success although it has read nothing."""
+        self.letters(b"a")
+        self.always(apis.FETCH, one_partition(errors.NOT_LEADER_OR_FOLLOWER, "dead"))
+        self.fails(NotLeader, self.resend(timeout=0.3))
+
+    def test_destinations(self):
+        """If this failed, a record would go to another partition or topic than the intended one."""
+        self.begin(partitions=3)
+        for number in range(4):
+            self.letters(b"%d" % number, partition=number)
+        self.assertEqual(self.result(self.resend()), ({"stars": 4}, 0))
+        for number in range(3):
+            self.assertIn(b"%d" % number, self.values(partition=number))
+        self.letters(b"a")
+        self.append(b"no letter", topic="dead")
+        self.fails(NoSuchTopic, self.resend(to="other", dry_run=True))
+        self.fails(InvalidArgument, self.resend(to="dead"))
+        self.world.topic("other")
+        self.assertEqual((self.result(self.resend(to="other")), self.values("other")), (({"other": 1}, 1), [b"a"]))

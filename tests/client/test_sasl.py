@@ -1,0 +1,59 @@
+"""When the client sends its credentials, and when it believes that it is authenticated."""
+
+from base64 import b64encode
+
+from nebula.client.core import apis
+from nebula.errors import AuthenticationFailed, NotAuthorised
+from nebula.wire import errors
+from tests.client.scripted import ScriptedCase, one_partition
+
+TIER = "quick"
+
+PLAIN = {"user": "bob", "password": "secret", "mechanism": "PLAIN"}
+
+
+class SaslTests(ScriptedCase):
+    def connect(self, settings, *responses, secure=True):
+        self.begin(**settings)
+        self.world.secure = secure
+        self.always(apis.SASL_HANDSHAKE, {})
+        self.respond(apis.SASL_AUTHENTICATE, *responses)
+        return self.client.topics()
+
+    def tokens(self):
+        return [bytes(body["auth_bytes"]) for body in self.sent(apis.SASL_AUTHENTICATE)]
+
+    def test_readable_credentials_need_tls(self):
+        """If this failed, a password or token would cross the network in plaintext."""
+        bearer = b"n,,\1auth=Bearer abc\1\1"
+        for settings, token in (
+            (PLAIN, b"\0bob\0secret"),
+            ({"token": "abc"}, bearer),
+            ({"token": "abc".strip}, bearer),
+        ):
+            self.fails(AuthenticationFailed, self.connect(settings, {}, secure=False), "without TLS")
+            self.assertEqual(self.tokens(), [])
+            self.assertEqual((self.result(self.connect(settings, {})), self.tokens()), (["stars"], [token]))
+
+    def test_refused_token(self):
+        """If this failed, the client would take the broker's challenge for success."""
+        responses = {"auth_bytes": b'{"status":"invalid_token"}'}, {"error_code": errors.SASL_AUTHENTICATION_FAILED}
+        self.fails(AuthenticationFailed, self.connect({"token": "abc"}, *responses))
+        self.assertEqual(self.sent(apis.METADATA), [])
+
+    def test_broker_must_know_the_password(self):
+        """If this failed, the client would send its records to any server that says yes."""
+
+        def challenge(body):
+            nonce = bytes(body["auth_bytes"]).partition(b",r=")[2]
+            return {"auth_bytes": b"r=%b,s=%b,i=4096" % (nonce + b"x" * 32, b64encode(bytes(32)))}
+
+        proof = {"auth_bytes": b"v=" + b64encode(bytes(32))}
+        self.fails(AuthenticationFailed, self.connect({"user": "bob", "password": "secret"}, challenge, proof), "prove")
+        self.assertEqual((len(self.tokens()), self.sent(apis.METADATA)), (2, []))
+
+    def test_denial_names_the_missing_acl(self):
+        """If this failed, an operator would be told to grant another permission."""
+        self.result(self.connect(PLAIN, {}))
+        self.respond(apis.DELETE_RECORDS, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
+        self.fails(NotAuthorised, self.client.delete_records("stars", 0, 1), "nebula acl add bob delete topic stars")

@@ -1,0 +1,83 @@
+"""The records that schedule and cancel a delivery, and the clusters that may get them."""
+
+import json
+from datetime import UTC, datetime, timedelta
+
+from nebula import errors as raised
+from nebula.client.core import apis
+from nebula.client.core.schedules import due_ms, due_ms_of_text
+from nebula.levels import LEVEL_FEATURE, SCHEDULES
+from nebula.records.schedules import AT, MAX_ID_BYTES, MAX_TARGET_LENGTH, schedule_topic
+from nebula.wire import errors
+from tests.client.scripted import ScriptedCase, config_response, one_row
+
+TIER = "quick"
+
+NOW_S, NOW_MS = 1_800_000_000, 1_800_000_000_000
+TOPIC = schedule_topic("stars")
+
+
+class ScheduleTests(ScriptedCase):
+    def setUp(self):
+        self.begin(topic_wait=0)
+        self.world.features[LEVEL_FEATURE] = SCHEDULES
+        self.world.topic(TOPIC)
+
+    def schedule(self, topic="stars", at=NOW_S, **options):
+        return self.client.publish(topic, "k", None, at=at, **options)
+
+    def test_due_time_is_never_early(self):
+        """If this failed, a record could be delivered before its time."""
+        now, tick = datetime.fromtimestamp(NOW_S, UTC), timedelta(microseconds=1)
+        for at, later_ms in ((now, 0), (now + tick, 1), (NOW_S, 0), (NOW_S + 0.0001, 1), (timedelta(), 1), (tick, 2)):
+            self.assertEqual(due_ms(at, NOW_MS), NOW_MS + later_ms, at)
+        for text, later_ms in (("1s", 1001), (f"@{NOW_S}", 0), (f"@{NOW_MS}", 0), (now.isoformat(), 0)):
+            self.assertEqual(due_ms_of_text(text, NOW_MS), NOW_MS + later_ms, text)
+        for text in ("20270101", "@5", "soon"):
+            self.assertRaises(raised.InvalidArgument, due_ms_of_text, text, NOW_MS)
+
+    def test_only_a_cancellation_is_a_tombstone(self):
+        """If this failed, schedules would replace or cancel each other, or be delivered at once."""
+        name = "x" * MAX_ID_BYTES
+        self.result(self.schedule())
+        self.result(self.client.publish_later("stars", "k", None, at=NOW_S))
+        self.result(self.schedule(schedule_id=name))
+        self.result(self.client.cancel_schedule("stars", name))
+        keys = [record.key for record in self.stored(TOPIC)]
+        self.assertEqual((len(set(keys)), keys[2:], self.values()), (3, [name.encode()] * 2, []))
+        self.assertEqual([value is None for value in self.values(TOPIC)], [False, False, False, True])
+
+    def test_invalid_schedules(self):
+        """If this failed, a record would be acknowledged that is not delivered as the program means it."""
+        for at in (60, NOW_MS, float("nan"), True, "10m", timedelta(days=9_000_000), None):
+            self.fails(raised.InvalidArgument, self.schedule(at=at, schedule_id="id"))
+        for options in ({"timestamp_ms": NOW_MS}, {"schedule_id": ""}, {"schedule_id": "x" * (MAX_ID_BYTES + 1)}):
+            self.fails(raised.InvalidArgument, self.schedule(**options))
+        for topic in (TOPIC, "x" * (MAX_TARGET_LENGTH + 1)):
+            self.fails(raised.InvalidTopic, self.schedule(topic))
+        self.fails(raised.InvalidRecord, self.schedule(headers={AT: "1"}))
+
+    def test_cluster_without_schedules(self):
+        """If this failed, an older cluster would acknowledge a schedule and never deliver it."""
+        self.world.features[LEVEL_FEATURE] -= 1
+        self.fails(raised.UnsupportedByBroker, self.schedule())
+        self.fails(raised.UnsupportedByBroker, self.client.cancel_schedule("other", "id"))
+        self.fails(raised.UnsupportedByBroker, self.client.schedules())
+        self.assertEqual(self.result(self.client.publish(TOPIC, None, "ordinary"))["offset"], 0)
+
+    def test_cancellation_creates_no_topic(self):
+        """If this failed, a cancellation with a mistyped topic would report success."""
+        for call, creates in ((self.client.cancel_schedule, False), (lambda topic, _id: self.schedule(topic), True)):
+            self.fails(raised.NoSuchTopic, call("missing", "id"))
+            self.assertEqual(any(body["allow_auto_topic_creation"] for body in self.sent(apis.METADATA)), creates)
+
+    def test_status(self):
+        """If this failed, the schedules of a deleted topic would be hidden, or a refusal would look like none."""
+        row = {"topic": "t", "state": "failing", "pending": 3, "due": 2, "late_s": 1, "next_due_ms": None}
+        missing, refusal = one_row(errors.UNKNOWN_TOPIC_OR_PARTITION), config_response("", '{"error": {"text": "no"}}')
+        report = config_response("", json.dumps([row | {"error": "gone", "next": []}]))
+        self.respond(apis.DESCRIBE_CONFIGS, missing, report, missing, missing, refusal)
+        (found,) = self.result(self.client.schedules("t"))
+        self.assertEqual((found.state, found.pending, found.due, found.error), ("failing", 3, 2, "gone"))
+        self.fails(raised.NoSuchTopic, self.client.schedules("t"))
+        self.fails(raised.InvalidRequest, self.client.schedules("t"))

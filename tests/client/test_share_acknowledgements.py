@@ -1,0 +1,119 @@
+"""What a loop or a poll in a share group acknowledges, and which refusals reach the program."""
+
+from contextlib import nullcontext
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client.core import apis
+from nebula.client.core.building import counted_deliveries
+from nebula.client.core.share_sessions import ACCEPT, REJECT, RELEASE, SharePosition
+from nebula.errors import ClientClosed, CommitFailed, InvalidArgument, NotAuthorised
+from nebula.model import TopicPartition
+from nebula.records.record import build_batch
+from nebula.wire import errors
+from tests.client.scripted import DISCONNECT
+from tests.client.scripted_queue import QueueCase
+
+TIER = "quick"
+
+
+class SharePositionTests(SynchronousTestCase):
+    """The member has acquired the offsets 1, 2, 4 and 5 of one batch."""
+
+    def setUp(self):
+        self.position = SharePosition(TopicPartition("stars", 0), (b"id", 0), nullcontext())
+        self.position.give(
+            {
+                "acquired_records": [{"first_offset": n, "last_offset": n + 1, "delivery_count": 1} for n in (1, 4)],
+                "records": memoryview(build_batch([(None, b"", (), 0)] * 7)),
+                "earlier_end": 2,
+                "uncounted": [{"offset": 5, "deliveries": 2}],
+            }
+        )
+
+    def test_delivery_counts(self):
+        """If this failed, a job that may have run would look new, or an interruption would use an attempt."""
+        found = [(r.offset, r.deliveries, counted_deliveries(r), r.redelivered) for r in self.position.take(9, True)]
+        self.assertEqual(found, [(1, 1, 1, True), (2, 1, 1, False), (4, 1, 1, False), (5, 3, 1, True)])
+
+    def test_processed_ranges(self):
+        """If this failed, a record would be accepted twice, or before the program has finished it."""
+        self.assertEqual((self.position.has_unacknowledged, self.position.processed()), (False, []))
+        self.position.take(9, True)
+        for done, ranges in ((1, []), (2, [(1, 2)]), (3, [(2, 3)]), (4, []), (6, [(4, 6)])):
+            self.position.done = done
+            self.assertEqual((self.position.has_unacknowledged, self.position.processed()), (True, ranges))
+        self.assertFalse(self.position.has_unacknowledged)
+
+    def test_individual_acknowledgement(self):
+        """If this failed, a released record would also be accepted, or one of another member could be rejected."""
+        self.position.take(3, True)
+        self.assertEqual([at for at in (0, 1, 1, 3, 4, 5) if self.position.put_aside(at)], [1, 4])
+        self.assertEqual(self.position.out, [(2, 3), (5, 6)])
+
+    def test_withdrawal_keeps_the_current_record(self):
+        """If this failed, a record that waits for its retry would go to a second member too."""
+        self.position.given = self.position.take(9, False)[0]
+        self.assertEqual(self.position.withdraw(), [(2, 3), (4, 6)])
+        self.assertEqual((self.position.out, self.position.limit), ([(1, 2)], 2))
+
+
+class AcknowledgementTests(QueueCase):
+    def begin(self, **settings):
+        super().begin(**settings)
+        self.records = self.result(self.client.consume("stars", group="g", protocol="share"))
+        self.offer(0)
+        (self.job,) = self.result(self.records.poll())
+
+    def calls(self):
+        return (
+            (lambda: self.records.commit(), ACCEPT, {}),
+            (lambda: self.records.reject(self.job), REJECT, {}),
+            (lambda: self.records.release(self.job, 60), RELEASE, {"delay_ms": 60_000}),
+            (lambda: self.records.release(self.job, 0.0001), RELEASE, {"delay_ms": 1}),
+        )
+
+    def test_each_call_sends_its_type_once(self):
+        """If this failed, a released job would be dropped, or a rejected one would come back."""
+        for call, *expected in self.calls():
+            self.begin()
+            self.result(call())
+            self.fails(CommitFailed, self.records.release(self.job))
+            self.result(self.records.close())
+            self.fails(ClientClosed, call())
+            self.assertEqual(self.acknowledged(), [(0, *expected)])
+
+    def test_refusals_are_raised(self):
+        """If this failed, a call would report an acknowledgement that the leader has not applied."""
+        for call, *_expected in self.calls()[:3]:
+            for responses in ([], [DISCONNECT], [{"error_code": errors.SHARE_SESSION_NOT_FOUND}]):
+                self.begin()
+                self.leaders.refusals = [errors.INVALID_RECORD_STATE]
+                self.respond(apis.SHARE_ACKNOWLEDGE, *responses)
+                self.fails(CommitFailed, call())
+                self.assertEqual(self.leaders.link.open, not responses)
+
+    def test_new_leader_has_no_lock(self):
+        """If this failed, a call that has sent nothing would report success."""
+        for call, *_expected in self.calls()[:3]:
+            self.begin(nodes=2)
+            self.world.elect(1)
+            self.result(self.client.topics())
+            self.fails(CommitFailed, call())
+
+    def test_invalid_calls_and_close_accept_nothing(self):
+        """If this failed, an unfinished job would be lost."""
+        self.fails(InvalidArgument, self.records.commit({("stars", 0): 1}))
+        self.fails(InvalidArgument, self.records.release(self.job, 60.1))
+        self.fails(InvalidArgument, self.records.reject(0))
+        self.result(self.records.close())
+        self.assertEqual(self.acknowledged(), [])
+
+    def test_denied_fetch_is_raised(self):
+        """If this failed, a member without the permission would take its queue for empty."""
+        row = {"error_code": errors.TOPIC_AUTHORIZATION_FAILED, "current_leader": {}, "records": b""}
+        self.respond(
+            apis.SHARE_FETCH, {"responses": [{"topic_id": self.leaders.topic_id("stars"), "partitions": [row]}]}
+        )
+        self.fails(NotAuthorised, self.records.poll())
+        self.assertTrue(self.sent(apis.SHARE_FETCH)[0]["read_committed"])

@@ -1,0 +1,79 @@
+"""A table has all committed records of its range, or reading it fails."""
+
+from nebula.client.core import apis
+from nebula.errors import (
+    CorruptRecords,
+    InvalidArgument,
+    NotAuthorised,
+    OffsetOutOfRange,
+    RecordSchemaMismatch,
+    TimedOut,
+)
+from nebula.wire import errors
+from tests.client.scripted import USUAL, ScriptedCase, one_partition
+from tests.client.test_committed_batches import batch
+
+TIER = "quick"
+
+
+async def offsets_of(batches):
+    return [offset async for each in batches for offset in each["_offset"].to_pylist()]
+
+
+class TableRangeTests(ScriptedCase):
+    def setUp(self):
+        self.begin(partitions=2, timeout=0.2)
+        for _ in range(3):
+            self.append(b'{"a": 1}', b'{"a": 2}')
+
+    def offsets(self, *bounds, **options):
+        return self.result(self.client.table("stars", *bounds, **options))["_offset"].to_pylist()
+
+    def test_bounds(self):
+        """If this failed, a table would lack its first or last record, or have others."""
+        self.assertEqual((self.offsets(), self.offsets(1, 5), self.offsets(5, 99)), ([*range(6)], [1, 2, 3, 4], [5]))
+        self.assertEqual((self.offsets(3, 3), self.offsets(partitions=1)), ([], []))
+        self.fails(InvalidArgument, self.client.table("stars", partitions=[0, 2]))
+
+    def test_only_committed_records(self):
+        """If this failed, a table would have records of open or aborted transactions."""
+        self.respond(apis.LIST_OFFSETS, USUAL, USUAL, one_partition(offset=2))
+        aborted = [{"producer_id": 7, "first_offset": 0}]
+        records = batch(0, 7) + batch(1, 8) + batch(2, 9)
+        self.always(apis.FETCH, one_partition(records=records, aborted_transactions=aborted))
+        self.assertEqual(self.offsets(partitions=0, values="bytes"), [1])
+        self.assertEqual(
+            {body["isolation_level"] for body in self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)}, {1}
+        )
+
+    def test_retention_while_reading(self):
+        """If this failed, the records behind the deleted ones would be missing too."""
+        batches = self.result(self.client.table_batches("stars"))
+        self.world.logs["stars", 0].start = 3
+        self.append(b"{}")
+        self.assertEqual(self.result(offsets_of(batches)), [3, 4, 5])
+
+    def test_failed_fetch(self):
+        """If this failed, a truncated table would pass for a complete one."""
+        batches = self.result(self.client.table_batches("stars"))
+        for response, kind in (
+            (one_partition(errors.TOPIC_AUTHORIZATION_FAILED), NotAuthorised),
+            (one_partition(errors.OFFSET_OUT_OF_RANGE), OffsetOutOfRange),
+            (one_partition(records=batch(0, 7)[:-1]), CorruptRecords),
+            (one_partition(), TimedOut),
+        ):
+            self.always(apis.FETCH, response)
+            self.assertIs(self.fails(kind, offsets_of(batches)), batches.failure)
+
+    def test_records_outside_the_sample(self):
+        """If this failed, a field would be dropped, or an invalid record would be skipped in silence."""
+        self.append(b'{"b": 1}')
+        self.assertEqual(self.result(self.client.table("stars"))["b"].to_pylist(), [None] * 6 + [1])
+        for options in ({"thorough": True}, {"on_invalid": "skip"}):
+            self.assertIn("b", self.result(self.client.table_batches("stars", **options)).schema.names)
+        self.append(b"no JSON")
+        self.fails(RecordSchemaMismatch, self.client.table("stars", values="json"))
+        for since in (0, 6):
+            with self.assertLogs("nebula.client") as logs:
+                self.assertEqual(self.offsets(since, values="json", on_invalid="skip"), [*range(since, 7)])
+            self.assertIn("1 invalid record of stars skipped", logs.output[-1])
