@@ -353,7 +353,7 @@ class TieredPartition(ColdReader):
         self._listing.fire(None)
         self._retried.fire(None)
 
-    async def _tracked(self, operation: StoreOperation, request: Awaitable[T]) -> T:
+    async def _tracked(self, operation: StoreOperation, request: Awaitable[T], ends_failure: bool = True) -> T:
         """Await a request and note its outcome, because the successes of other partitions hide a failure
         from `TierStore`."""
         try:
@@ -361,7 +361,7 @@ class TieredPartition(ColdReader):
         except StoreError as error:
             self.failures[operation] = StoreFailure.after(self.failures.get(operation), self._clock.seconds(), error)
             raise
-        if self.failures.pop(operation, None) is not None and not self.failures:
+        if ends_failure and self.failures.pop(operation, None) is not None and not self.failures:
             self._retried.fire(None)
         return result
 
@@ -411,7 +411,8 @@ class TieredPartition(ColdReader):
             description.uploaded == old.uploaded or now < self._described_at + DESCRIBE_UPLOADS_S
         ):
             return False
-        await self._tracked("put", self._context.id_object.put(self._description_path, description.encode))
+        request = self._context.id_object.put(self._description_path, description.encode)
+        await self._tracked("put", request, ends_failure=False)  # the store may still refuse objects with records
         self._described, self._described_at = description, now
         return True
 
