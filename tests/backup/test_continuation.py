@@ -1,0 +1,227 @@
+"""Backups that continue earlier ones, of partitions that fail, lose records or are compacted."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from nebula.backup import making
+from nebula.backup.catalog import BackupFailed
+from nebula.backup.making import choose_catalog, made_at, thin_out
+from nebula.cluster.configs import RESTORING
+from nebula.errors.client import (
+    NotAuthorised,
+    NotLeader,
+    TimedOut,
+)
+from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, before
+
+TIER = "quick"
+
+DIVERGED = ["t-0 from offset 4 on .the cluster has lost records"]
+
+
+class ReadingTests(MemoryCase):
+    def test_chunks_and_ends(self):
+        """If this failed, a backup would lose records between chunks, or copy some beyond its end."""
+        self.patch(making, "CHUNK", 1)
+        self.log.start = 1
+        before(self.old, "fetch", partial(self.log.write, "e"), times=1)
+        self.assertEqual((self.back_up().left, len(self.chunks()), self.restored()), (3, 2, ".bcd"))
+        self.assertEqual((self.back_up().left, self.verify(), self.restored()), (1, 4, ".bcde"))
+
+    def test_a_partition_without_a_leader(self):
+        """If this failed, one partition would stop a backup, lose its earlier copy, or be lacking silently."""
+        self.old.set_configs("t", COMPACTED)
+        self.back_up()
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("x")
+        before(self.old, "offsets", NotLeader(), lambda partitions, *_: T0 in partitions)
+        self.back_up(after_s=86_400, incomplete=["t-0 from offset 4 on .it has no leader"])
+        thin_out(self.place, 1)
+        self.assertEqual((self.restored(missing=["no leader"]), self.new.text(*T1)), ("abcd", "x"))
+        before(self.old, "offsets", NotAuthorised())
+        self.assertRaises(NotAuthorised, self.back_up)
+
+    def test_a_fetch_that_fails(self):
+        """If this failed, a catalog would promise records that were not copied, or they would never be copied."""
+        before(self.old, "fetch", TimedOut(), lambda _tp, offset: offset == 2, times=1)
+        self.back_up(incomplete=["t-0 from offset 2 on"])
+        self.assertEqual(self.restored(missing=["from offset 2 on"]), "ab")
+        self.assertEqual((self.back_up().left, self.restored()), (2, "abcd"))
+
+    def test_a_cluster_that_goes_down(self):
+        """If this failed, an empty restore point would become the newest one."""
+        before(self.old, "fetch", TimedOut())
+        before(self.old, "fetch", partial(before, self.old, "nodes", TimedOut()))
+        self.assertRaises(TimedOut, self.back_up)
+        before(self.old, "offsets", TimedOut(), lambda partitions, *_: partitions)
+        self.assertRaises(TimedOut, self.back_up, ["t"])
+        self.assertEqual(made_at(self.place), [])
+
+    def test_retention_during_the_backup(self):
+        """If this failed, expired records would count as missing, or the others would not be copied."""
+        before(self.old, "fetch", partial(self.old.delete_records, *T0, 3), lambda _tp, offset: offset == 2)
+        self.assertEqual((self.back_up().catalog.topics["t"].partitions, self.restored()), ([(3, 4)], "...d"))
+
+    def test_topics_that_are_left_out(self):
+        """If this failed, a backup would have a deleted, half-restored or internal topic, or a mixture of two."""
+        self.old.create_topic("closed", configs={RESTORING: "true"})
+        self.old.create_topic("__transaction_state")
+        self.old.create_topic("gone").write("a")
+        before(self.old, "fetch", partial(self.old.known.pop, "gone"), times=1)
+        before(self.old, "fetch", partial(setattr, self.old.topic(), "id", b"1" * 16))
+        writer = self.back_up(incomplete=["t .it was recreated"], notes=["closed is skipped", "gone was deleted"])
+        self.assertEqual(writer.catalog.topics, {})
+
+    def test_another_cluster(self):
+        """If this failed, one backup would mix the records or the groups of two clusters."""
+        self.back_up()
+        files = set(self.bucket.objects)
+        before(self.old, "high_watermarks", partial(setattr, self.old, "id", "other"))
+        for self.old.id, letters in ("other", ""), ("old", ""), ("old", "e"):
+            self.log.write(letters)
+            self.assertRaises(BackupFailed, self.back_up)
+        self.assertEqual(set(self.bucket.objects), files)
+
+    def test_a_cluster_without_topic_ids(self):
+        """If this failed, the topics of Kafka before 2.8 would share their chunks."""
+        self.old.create_topic("u").write("wxyz")
+        self.old.topic().id = self.old.topic("u").id = bytes(16)
+        self.back_up()
+        self.back_up(notes=["no topic IDs"])
+        self.assertEqual((self.restored(), self.new.text("u")), ("abcd", "wxyz"))
+
+
+class HistoryTests(MemoryCase):
+    def rewrite(self, offset, letters):
+        self.log.truncate(offset)
+        self.log.write(letters)
+
+    def test_a_shorter_log(self):
+        """If this failed, a backup would follow a cluster's loss, at once or when the log has grown again."""
+        self.back_up()
+        for letters in ("", "de"):
+            self.rewrite(3, letters)
+            self.back_up(incomplete=DIVERGED)
+        thin_out(self.place, 1)
+        self.assertEqual(self.restored(missing=DIVERGED), "abcd")
+
+    def test_another_last_batch(self):
+        """If this failed, a backup would join two histories."""
+        self.back_up()
+        self.back_up()  # it reads nothing, and must keep the identity of the last batch
+        files = dict(self.bucket.objects)
+        for self.log.epoch, letters in (1, "x"), (1, "xy"), (2, "d"):
+            self.bucket.objects = dict(files)
+            self.rewrite(3, letters)
+            self.back_up(incomplete=DIVERGED)
+
+    def test_the_chunks_of_an_interrupted_backup(self):
+        """If this failed, chunks without a catalog would be trusted unchecked, or never."""
+        self.back_up()
+        self.log.write("ef")
+        self.bucket.failing = {"put": "backup/catalogs"}
+        self.assertRaises(BackupFailed, self.back_up)
+        files, self.bucket.failing = dict(self.bucket.objects), {}
+        self.assertEqual(self.back_up().left, 0)
+        self.bucket.objects = files
+        self.rewrite(5, "x")
+        self.back_up(incomplete=DIVERGED)
+
+    def test_what_is_no_divergence(self):
+        """If this failed, retention or a recreated topic would end all backups of a partition."""
+        self.back_up()
+        self.log.write("ef")
+        self.log.start = 5
+        self.assertEqual((self.back_up().left, self.restored()), (1, ".....f"))
+        self.old.known.clear()
+        self.old.create_topic("t").write("stuvwxyz")
+        self.assertEqual((self.back_up().left, self.restored()), (8, "stuvwxyz"))
+
+
+class CompactionTests(MemoryCase):
+    def copied(self, letters, after_s=1):
+        self.log.write(letters)
+        return self.back_up(after_s=after_s).left
+
+    def test_the_age_of_a_copy(self):
+        """If this failed, a key would come back whose tombstone was removed between two backups."""
+        self.old.set_configs("t", COMPACTED | {"delete.retention.ms": "20000"})
+        self.assertEqual([self.copied(""), self.copied("e", 9), self.copied("f"), self.copied("", 99)], [4, 1, 6, 0])
+        for retention in ("9000000", "20000"):  # the shorter of the last two values counts
+            self.old.set_configs("t", {"delete.retention.ms": retention})
+            self.assertEqual(self.copied("x", 10), self.log.end)
+        self.old.set_configs("t", {"cleanup.policy": None})
+        self.assertEqual([self.copied(""), self.copied("y")], [8, 1])
+
+    def test_a_history_that_cannot_be_compared(self):
+        """If this failed, a compacted last batch would count as a loss, or as proof of the same history."""
+        self.old.set_configs("t", COMPACTED)
+        self.back_up()
+        self.log.compact(3)
+        self.assertEqual((self.copied("d"), self.restored()), (5, "abc.d"))
+
+    def test_compaction_only_between_two_backups(self):
+        """If this failed, a backup would keep keys whose tombstones it has never seen."""
+        self.back_up()
+        self.log.write("aef")
+        self.log.compact(0)
+        del self.log.batches[4]
+        self.back_up()
+        self.assertEqual(self.restored(), ".bcd.ef")
+        self.log.compact(6)
+        self.copied("f")
+        self.assertEqual(self.restored(), ".bcd.e.f")
+
+    def overtake(self, times):
+        """Before each fetch of the last record, a newer one replaces it."""
+
+        def replace_last():
+            self.log.compact(self.log.end - 1)
+            self.log.write("d")
+
+        self.old.set_configs("t", COMPACTED)
+        before(self.old, "fetch", replace_last, lambda _tp, offset: offset >= self.log.end - 2, times)
+
+    def test_compaction_overtakes_the_backup(self):
+        """If this failed, a backup would have no value of a key that the topic always had."""
+        for times in (1, 2, 4):
+            self.setUp()
+            self.patch(making, "SHORT_ROUND_S", 0)
+            self.overtake(times)
+            self.back_up()
+            self.assertEqual(self.restored(), "abc" + "." * times + "d")
+
+    def test_the_end_is_never_reached(self):
+        """If this failed, a backup that may lack keys would count as complete."""
+        self.patch(making, "SHORT_ROUND_S", 0)
+        self.overtake(1000)
+        self.back_up(incomplete=["any keys that t-0 compacted"])
+
+
+class ThinningTests(MemoryCase):
+    def test_only_unneeded_chunks_are_removed(self):
+        """If this failed, --keep would remove records of a kept restore point, or a chunk before its catalog."""
+        for self.log.start in (0, 4, 5):
+            self.log.write("x")
+            self.back_up()
+        self.assertEqual([(thin_out(self.place, most), self.verify()) for most in (3, 2, 1)], [(0, 7), (1, 7), (2, 2)])
+        deleted = [name.split("/")[1] for operation, name in self.bucket.requests if operation == "delete"]
+        self.assertEqual((deleted, self.restored()), (["catalogs", "catalogs", "topics"], ".....xx"))
+
+    def test_each_selection_is_counted_apart(self):
+        """If this failed, backups of one topic would push out the only backup of the others."""
+        self.old.create_topic("u").write("x")
+        made = [self.back_up(), self.back_up(["u"], notes=["such as t"]), self.back_up(["u"])]
+        self.assertEqual((thin_out(self.place, 1), made_at(self.place)), (1, [each.catalog.made for each in made[::2]]))
+
+    def test_a_corrupt_catalog(self):
+        """If this failed, one flipped bit would make --keep delete all records."""
+        self.place.write(f"catalogs/{self.back_up().catalog.made}.json", b"{")
+        self.assertEqual(thin_out(self.place, 1), 0)
+        self.assertRaisesRegex(BackupFailed, "cannot be read", self.verify)
+
+    def test_a_time_before_the_first_backup(self):
+        """If this failed, --at would restore the newest records in place of older ones that it cannot find."""
+        self.back_up()
+        self.assertRaisesRegex(BackupFailed, "no backup from 2025-12", choose_catalog, self.place, "2025-12")

@@ -1,0 +1,271 @@
+"""Restores of topics: their records and configs, reruns, and what must not be overwritten."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from nebula.backup import making, restoring
+from nebula.backup.catalog import BackupFailed
+from nebula.backup.cluster_access import StoredOffset
+from nebula.backup.making import TIERED
+from nebula.backup.restore_notes import restore_notes
+from nebula.backup.restoring import WHILE_FILLED
+from nebula.client.core.acls import Acl
+from nebula.cluster.config_edits import GRACE_PERIOD
+from nebula.cluster.configs import FENCED, RESTORING
+from nebula.errors.client import (
+    InvalidConfig,
+    NotAuthorised,
+    NotLeader,
+    PolicyViolation,
+    TimedOut,
+)
+from nebula.model import TopicPartition
+from nebula.records.record import build_batch
+from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, before
+
+TIER = "quick"
+
+
+class FillingTests(MemoryCase):
+    def test_a_topic_is_closed_until_the_end(self):
+        """If this failed, retention or producers would change a half-restored topic, or it would stay closed."""
+        self.old.set_configs("t", {"retention.bytes": "9", "segment.ms": "9", FENCED: "true"})
+        self.old.topic().replicas, self.log.start = 3, 1
+        self.back_up()
+        self.assertEqual(self.restore(keep_closed=True), (3, 3))
+        closed = self.new.own_configs("t")
+        self.assertEqual(
+            [closed[key] for key in ("retention.ms", "retention.bytes", "cleanup.policy", RESTORING)],
+            ["-1", "-1", "delete", "true"],
+        )
+        self.assertEqual(self.restore(configs={"segment.ms": "7"}), (3, 3))
+        self.assertEqual(self.new.own_configs("t"), {"retention.bytes": "9", "segment.ms": "7"})
+        self.assertEqual((self.new.text(), self.new.log().start, self.new.topic().replicas), (".bcd", 1, 1))
+
+    def test_corrupt_chunks(self):
+        """If this failed, a check or a restore would pass over corruption, or give up the intact records."""
+        self.back_up()
+        (name,) = self.chunks()
+        data = self.bucket.objects[name]
+        size = len(data) // 4
+        for changed, text, offsets in (
+            (data[: 2 * size - 2] + b"?" + data[2 * size - 1 :], "a.cd", "1 to 1"),
+            (data[:7] + b"\1" + data[8:], ".bcd", "0 to 0"),
+            (data[: 3 * size], "abc.", "3 to 3"),
+            (data[: 2 * size + 9], "ab..", "2 to 3"),
+            (b"", "....", "0 to 3"),
+        ):
+            self.bucket.put(name, changed)
+            self.assertRaises(BackupFailed, self.verify)
+            self.assertEqual(self.restored(missing=[f"offsets {offsets} of t-0"]), text)
+
+    def test_a_rerun_repeats_what_is_missing(self):
+        """If this failed, the second run of a restore would report success despite a missing chunk."""
+        self.patch(making, "CHUNK", 1)
+        self.patch(restoring, "COMPARED", 1)
+        self.back_up()
+        self.bucket.delete(self.chunks()[:1])
+        self.assertRaisesRegex(BackupFailed, "lacks offsets 0 to 1", self.verify)
+        for keep_closed in (True, False):
+            self.restore(keep_closed=keep_closed, missing=["offsets 0 to 1"])
+
+    def test_requests_that_fail(self):
+        """If this failed, a restore would succeed without its records, or repeat those whose response was lost."""
+        self.old.add_partitions("t", 2)
+        self.back_up()
+        for error, raised in (NotAuthorised(), NotAuthorised), (NotLeader(), BackupFailed):
+            before(self.new, "put_back", error)
+            self.assertRaises(raised, self.restore)
+            del self.new.put_back
+        before(self.new, "put_back", partial(self.new.log().write, "ab"), times=1)
+        self.restore()
+        self.assertEqual(self.new.text(), "abcd")
+
+    def test_an_offset_that_a_replica_change_has_taken(self):
+        """If this failed, its record would be lacking silently, or the rest of its batch with it."""
+        self.back_up()
+        self.restore(keep_closed=True)
+        self.new.log().write("?")
+        self.new.log().compact(4)
+        self.log.append(build_batch([(None, value, (), NOW_MS) for value in (b"e", b"f", b"g")]))
+        self.back_up()
+        self.restore(missing=["offset 4 of t-0"])
+        self.assertEqual(self.new.text(), "abcd.fg")
+
+    def test_a_refused_topic(self):
+        """If this failed, one topic would stop the others, or its refusal would pass for success."""
+        self.old.create_topic("u")
+        self.old.commit("g", {TopicPartition("u", 0): StoredOffset(0, "")})
+        self.back_up()
+        before(self.new, "create_topic", InvalidConfig(), times=4)
+        self.assertRaises(InvalidConfig, self.restore)
+        del self.new.create_topic
+        before(self.new, "create_topic", PolicyViolation(), lambda name, *_: name == "u")
+        self.assertRaises(PolicyViolation, self.restore, "u")
+        self.restore(missing=["topic u"])
+        self.assertEqual((self.new.text(), self.new.committed), ("abcd", {}))
+
+    def test_only_the_losses_of_selected_topics(self):
+        """If this failed, the restore of a complete topic would fail because of another one."""
+        self.old.create_topic("u")
+        before(self.old, "fetch", TimedOut())
+        before(self.old, "all_groups", TimedOut())
+        self.back_up(incomplete=["some groups", "t-0"])
+        self.assertRaisesRegex(BackupFailed, "under one name", self.restore, "t=u", "u")
+        self.restore("u")
+        self.restore("t", missing=["t-0"])
+
+    def test_records_that_will_expire(self):
+        """If this failed, retention would delete restored records without a warning."""
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("a", time_ms=1000)
+        self.old.log(*T1).write("b")
+        self.back_up()
+        self.restored(notes=["will soon delete the oldest records of t"])
+        for configs in COMPACTED, {"retention.ms": "-1"}:
+            self.restored(configs=configs)
+
+    def test_given_configs_that_would_delete_keys(self):
+        """If this failed, -c would let retention delete schemas, or the last values of a compacted topic."""
+        for name in ("_schemas", "table"):
+            self.old.create_topic(name, configs=COMPACTED)
+        self.back_up()
+        self.restored(configs={TIERED: "true"}, notes=["not applied to compacted topics: _schemas, table$"])
+        self.assertEqual([TIERED in self.new.own_configs(name) for name in ("t", "table")], [True, False])
+        self.restored(configs={"cleanup.policy": "delete"}, notes=["schemas and schedules: _schemas$"])
+        self.assertEqual(self.new.own_configs("_schemas"), COMPACTED)
+
+
+class RerunTests(MemoryCase):
+    def test_closed_topics_that_differ(self):
+        """If this failed, a restore would continue a topic that is no copy of the backup's."""
+        self.patch(restoring, "COMPARED", 1)
+        self.old.set_configs("t", COMPACTED)
+        self.back_up()
+        for letters, start, partitions, configs, reason in (
+            ("xbc", 0, 1, {}, "a record at offset 0"),
+            ("abcde", 0, 1, {}, "a record at offset 4"),
+            ("ab", 1, 1, {}, "starts at offset 1"),
+            ("", 0, 2, {}, "has 2 partitions"),
+            ("", 0, 1, {TIERED: "true"}, "is tiered here"),
+        ):
+            self.new.known.clear()
+            self.new.create_topic("t", partitions, configs=WHILE_FILLED | configs).write(letters)
+            self.new.log().start = start
+            self.assertRaisesRegex(BackupFailed, reason, self.restore)
+
+    def test_a_newer_backup(self):
+        """If this failed, a standby would keep outdated configs, lose the operator's, or lack new partitions."""
+        self.old.set_configs("t", {"segment.ms": "9", TIERED: "true"})
+        self.back_up()
+        self.restore(keep_closed=True)
+        self.new.set_configs("t", {"flush.ms": "1"})
+        self.old.topic().configs.clear()
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("x")
+        self.back_up()
+        self.restore(notes=[f"t keeps flush.ms=1, {TIERED}=true,"])
+        self.assertEqual((self.new.own_configs("t"), self.new.text(*T1)), ({"flush.ms": "1", TIERED: "true"}, "x"))
+
+    def test_a_backup_that_switches_tiering_off(self):
+        """If this failed, opening a topic would delete the restored records that are only in its bucket."""
+        self.new.create_topic("t", configs=WHILE_FILLED | {TIERED: "true"})
+        self.old.set_configs("t", {TIERED: "false", "remote.log.delete.on.disable": "true"})
+        self.back_up()
+        self.assertRaisesRegex(BackupFailed, "switches tiered storage off", self.restore)
+        self.restore(configs={TIERED: "false"})
+
+    def test_open_topics(self):
+        """If this failed, someone else's topic would pass for a restored one, or a rerun would rewind groups."""
+        self.old.create_topic("u").write("x")
+        self.old.set_configs("t", {"segment.ms": "9"})
+        self.old.commit("g", {T0: StoredOffset(1, "")})
+        self.back_up()
+        for letters, of_closed in ("abcx", "x"), ("abc", "x"), ("abcd", None), ("abcde", ""):
+            self.new.known.clear()
+            self.new.create_topic("t").write(letters)
+            if of_closed is not None:
+                self.new.create_topic("u", configs=WHILE_FILLED).write(of_closed)
+            self.assertRaisesRegex(BackupFailed, "already has a topic 't'", self.restore)
+        self.new.log("u").write("x")
+        self.new.commit("g", {T0: StoredOffset(5, "")})
+        self.restore(missing=["segment.ms=9 of topic t"])
+        self.assertEqual(
+            (self.new.own_configs("t"), self.new.own_configs("u"), self.new.committed["g"][T0].offset), ({}, {}, 5)
+        )
+        self.assertRaisesRegex(BackupFailed, "already has a topic", self.restore)
+
+    def test_leftovers_of_an_earlier_restore(self):
+        """If this failed, removed users and ACLs would stay in force, or topics closed, without a word."""
+        self.back_up()
+        for name, configs in ("t", WHILE_FILLED), ("closed", WHILE_FILLED), ("open", {}):
+            self.new.create_topic(name, configs=configs)
+        self.new.credentials.append(["eve"])
+        self.new.add_acls([Acl("User:eve", "all", "cluster")])
+        before(self.new, "groups", TimedOut())
+        self.restore(notes=[r"to producers: closed\.", "not verified: .* groups", "the ACL User:eve .*; user eve"])
+
+
+class DefaultTests(MemoryCase):
+    def test_defaults_of_the_new_cluster(self):
+        """If this failed, the new cluster's defaults would delete restored records."""
+        self.back_up()
+        for name, value, own in (
+            ("retention.ms", "604799999", {"retention.ms": "604800000"}),
+            ("retention.ms", "604800001", {}),
+            ("retention.ms", "-1", {}),
+            ("retention.bytes", "0", {"retention.bytes": "-1"}),
+            ("cleanup.policy", "compact,delete", {"cleanup.policy": "delete"}),
+        ):
+            self.new.known, self.new.cluster_configs = {}, {f"log.{name}": value}
+            self.restore(notes=["could delete restored records" if own else "inherit defaults"])
+            self.assertEqual(self.new.own_configs("t"), own)
+
+    def test_defaults_of_the_backup(self):
+        """If this failed, a restore would delete the records of other topics, or lose an inherited retention."""
+        self.old.set_configs(None, {"log.retention.bytes": "9"})
+        self.back_up()
+        for name, configs in ("plain", {}), ("own", {"retention.bytes": "-1"}), ("table", COMPACTED):
+            self.new.create_topic(name, configs=configs)
+        self.assertRaisesRegex(BackupFailed, r"could delete records of plain\.", self.restore)
+        self.restore("t=copy")
+        self.assertEqual((self.new.own_configs("copy"), self.new.defaults()), ({"retention.bytes": "9"}, {}))
+        del self.new.known["plain"]
+        self.restore()
+        self.assertEqual((self.new.own_configs("t"), self.new.defaults()), ({}, self.old.defaults()))
+        self.assertEqual(self.back_up(["t"]).catalog.topics["t"].configs, {"retention.bytes": "9"})
+
+    def test_defaults_that_cannot_be_read(self):
+        """If this failed, unknown defaults would count as harmless."""
+        self.back_up()
+        before(self.new, "defaults", NotAuthorised())
+        self.assertRaises(NotAuthorised, self.restore, "t")
+        self.restore(notes=["not verified: the defaults"])
+
+    def test_the_grace_period(self):
+        """If this failed, a restore would shorten the grace period, and so delete the last copy of records."""
+        self.old.set_configs(None, {GRACE_PERIOD.name: "5000"})
+        self.back_up()
+        for tier, own, is_kept in ("s3://tier", "5001", True), ("s3://tier", "4999", False), ("", "5001", False):
+            self.new.known, self.new.cluster_configs = {}, {GRACE_PERIOD.name: own}
+            self.new.set_node_configs(1, {"nebula.tier": tier})
+            self.restore(notes=["keeps its grace period"] * is_kept)
+            self.assertEqual(self.new.defaults()[GRACE_PERIOD.name], own if is_kept else "5000")
+
+
+class NoteTests(MemoryCase):
+    def test_differences_from_the_original(self):
+        """If this failed, a user would not learn of lacking schemas, topics or replicas."""
+        self.old.create_topic("_schemas", replicas=3)
+        whole, selected = self.back_up().catalog, self.back_up(["t"], notes=["lacks topics"]).catalog
+        for arguments, *notes in (
+            ((whole, (), "new", 2),),
+            ((whole, ["t"], "old", 1),),
+            ((whole, ["_schemas"], "new", 3),),
+            ((whole, (), "new", 3), r"fewer than 3 replicas.*: t\."),
+            ((whole, ["t"], "new", 1), "without -t _schemas"),
+            ((selected, (), "new", 1), "no other topics and no schemas"),
+            ((selected, (), "old", 1), r"no other topics\."),
+        ):
+            self.assert_texts(restore_notes(*arguments), *notes)

@@ -1,0 +1,96 @@
+"""The lock of a backup in a bucket, the permissions of its files, and the formats of its catalog."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from unittest import mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.backup import places
+from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, CatalogTopic
+from nebula.backup.making import thin_out
+from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
+from nebula.model import DecodeError
+from tests.backup.memory_cluster import MemoryCase
+
+TIER = "quick"
+
+
+class BucketLockTests(MemoryCase):
+    def test_the_lease_of_another_command(self):
+        """If this failed, two commands would write at once, or a killed one would block all later ones."""
+        self.bucket.put(LEASES + "other", b"")
+        self.bucket.now_ms = EXPIRY_S * 1000 - 1
+        self.assertRaisesRegex(BackupFailed, "another `nebula backup create`", self.place.alone().__enter__)
+        self.assertEqual(list(self.bucket.objects), [LEASES + "other"])
+        self.bucket.now_ms += 1
+        with self.place.alone():
+            self.assertRaises(BackupFailed, BackupBucket(self.bucket).alone().__enter__)
+        self.assertEqual(self.bucket.objects, {})
+
+    def test_a_store_whose_listings_lag(self):
+        """If this failed, the lock would seem to work where it cannot."""
+        self.bucket.list = lambda _prefix: []
+        self.assertRaisesRegex(BackupFailed, "Use another store", self.place.alone().__enter__)
+
+    def test_a_lease_that_has_lapsed(self):
+        """If this failed, a suspended command would delete the chunks of its successor."""
+        for name in ("time", "monotonic"):
+            clocks = SimpleNamespace(time=float, monotonic=float)
+            with mock.patch.object(places, "time", clocks), self.place.alone():
+                setattr(clocks, name, lambda: TRUSTED_S - 1)
+                self.place.write("topics/a", b"1")
+                setattr(clocks, name, lambda: TRUSTED_S)
+                self.assertRaises(BackupFailed, self.place.write, "topics/b", b"1")
+                self.assertRaises(BackupFailed, self.place.remove, ["topics/a"])
+            self.assertEqual(self.place.names(), ["topics/a"])
+
+    def test_a_store_that_fails(self):
+        """If this failed, an outage would look like an empty or corrupt backup, or like a completed deletion."""
+        self.back_up()
+        for operation, act in (
+            ("list", self.place.names),
+            ("get", self.restore),
+            ("delete", partial(thin_out, self.place, 0)),
+        ):
+            self.bucket.failing = {operation: "backup/topics"}
+            self.assertRaisesRegex(BackupFailed, "Check the URL", act)
+
+
+class FileTests(SynchronousTestCase):
+    def test_permissions(self):
+        """If this failed, other users of the machine could read the credentials in a backup."""
+        self.addCleanup(os.umask, os.umask(0))
+        root = Path(self.mktemp())
+        for name in ("kept", "kept.tar"):
+            place_at(str(root / name)).write("catalogs/a", b"1")
+        self.assertEqual({stat.S_IMODE(each.stat().st_mode) for each in root.rglob("*")}, {0o600, 0o700})
+        self.assertRaises(BackupFailed, place_at, str(root / "kept/catalogs/a"))
+
+    def test_catalog_formats(self):
+        """If this failed, a release would ignore fields that it does not know, or refuse a catalog that it can read."""
+        for fields, form in (
+            ({"groups": {"g": [CatalogOffset("t", 0, 1, "")]}}, 1),
+            (
+                {
+                    "topics": {
+                        "t": CatalogTopic("ab", 3, {}, [(1, 2)], {"0": 3}, {"0": 4}, {"0": 5}, True, False, ["?"])
+                    }
+                },
+                1,
+            ),
+            ({"incomplete": [["t", "all"]]}, 2),
+            ({"groups": {"g": [CatalogOffset("t", 0, 1, "", source_offset=0)]}}, 3),
+            ({"groups": {"g": [CatalogOffset("t", 0, 1, "", writer=1)]}}, 3),
+        ):
+            catalog = Catalog("now", "cluster", **fields)
+            self.assertEqual((json.loads(catalog.encode())["form"], Catalog.decode(catalog.encode())), (form, catalog))
+        self.assertRaises(
+            DecodeError, Catalog.decode, json.dumps(json.loads(catalog.encode()) | {"form": FORM + 1}).encode()
+        )

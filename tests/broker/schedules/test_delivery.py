@@ -1,0 +1,275 @@
+"""The delivery of scheduled records on a single node, whose time the test controls."""
+
+from __future__ import annotations
+
+from twisted.internet.defer import fail
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.schedules import scheduler
+from nebula.broker.schedules.service import FAILING_S, Schedules
+from nebula.broker.schedules.transactions import TransactionCalls
+from nebula.broker.services.operations import ReportAcl
+from nebula.client.core.committed_batches import committed_between
+from nebula.cluster.configs import FENCED, MAX_PENDING, RESTORING, UNRECONCILED
+from nebula.cluster.transactions import TransactionRefused
+from nebula.model import NotLeading
+from nebula.records.batch import TRANSACTIONAL
+from nebula.records.partitioner import partition_of
+from nebula.records.record import build_batch
+from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
+from nebula.wire import errors
+from tests.broker.replicas.test_transactions import finish, write
+from tests.broker.upkeep.node import START_MS, DatedNode, records_in
+
+TIER = "quick"
+
+OWN = "__schedules.t"
+IN_TRANSACTION = {"producer_id": 70_000, "producer_epoch": 0, "base_sequence": 0, "attributes": TRANSACTIONAL}
+
+
+def schedule(name, due_ms=0, value=None, partition=0, key=b"k", **options):
+    """The batch of one schedule. Its value is its name by default, and its time is relative to `START_MS`."""
+    stored = Schedule(START_MS + due_ms, key, value or name, (), partition).stored()
+    return build_batch([(name, *stored, START_MS)], **options)
+
+
+def cancellation(name, **options):
+    return build_batch([(name, None, (), START_MS)], **options)
+
+
+class ScheduleCase(SynchronousTestCase):
+    def setUp(self):
+        self.node = node = DatedNode()
+        broker = node.broker
+        calls = TransactionCalls(
+            cluster=node.cluster,
+            clock=node.clock,
+            replicas=node.replicas,
+            topics=broker.topics,
+            transactions=broker.transactions,
+            schemas=broker.schemas,
+        )
+        self.service = Schedules(calls, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
+        self.service.serve_peers()
+        self.addCleanup(self.service.stop)
+        node.create("__transaction_state", cleanup_policy="compact")
+        node.create("t", 2)
+        node.create(OWN, cleanup_policy="compact")
+        self.own = node.replica(OWN)
+
+    @property
+    def scheduler(self):
+        return self.service.schedulers[OWN]
+
+    def add(self, *batches):
+        for batch in batches:
+            write(self.own, batch)
+        self.node.run()
+
+    def wait(self, seconds=3):
+        for _ in range(2 * seconds):
+            self.node.step_on(0.5)
+            self.node.settle()
+
+    def committed(self, topic="t", partition=0):
+        replica = self.node.replica(topic, partition)
+        end = replica.producers.last_stable(replica.high_watermark)
+        found = replica.batches_at(0, 1 << 20, end)
+        aborted = [{"producer_id": row[0], "first_offset": row[1]} for row in found.aborted.between(0, end)]
+        return records_in(row[1] for row in committed_between(memoryview(b"".join(found.chunks)), aborted, 0, end))
+
+    def delivered(self, partition=0):
+        self.wait()
+        return [each.value for each in self.committed("t", partition)]
+
+    def status(self, *keys):
+        found = self.node.result(self.service.status, "t", 10, Caller(self.node.client, "c", "/127.0.0.1"))
+        return tuple(found[key] for key in keys)
+
+    def at_the_tombstones(self, batch, is_before):
+        """Let a client's batch arrive just before or after the tombstones of the next delivery."""
+
+        def append(*arguments):
+            patch.restore()
+            if is_before:
+                write(self.own, batch)
+            done = self.own.append(*arguments)
+            if not is_before:
+                write(self.own, batch)
+            return done
+
+        patch = self.patch(self.own, "append", append)
+
+
+class DeliveryTests(ScheduleCase):
+    def test_due_times(self):
+        """If this failed, a record would be delivered early, out of order, twice or never."""
+        self.add(schedule(b"c", 11), schedule(b"b", 10), schedule(b"a", 9))
+        self.node.now_ms, self.node.doubt_ms = START_MS + 11, 1
+        self.assertEqual(self.delivered(), [b"a", b"b"])
+        self.assertEqual(self.status("state", "pending", "due", "next_due_ms"), ("running", 1, 0, START_MS + 11))
+        self.node.doubt_ms = 0
+        self.assertEqual(self.delivered(), [b"a", b"b", b"c"])
+        self.assertIn(("nebula_schedules_delivered", ("t",), 3), list(self.service.samples()))
+
+    def test_the_traces_of_a_delivery(self):
+        """If this failed, backups and mirrors could not tell which records were delivered."""
+        self.add(schedule(b"a", partition=1), schedule(b"b", partition=1))
+        self.wait()
+        *_, tombstone, receipt = self.committed(OWN)
+        ids = [self.node.cluster.topic(name).topic_id for name in ("t", OWN)]
+        self.assertEqual(tombstone[2:], (b"b", None, ((DELIVERED, b"1"),)))
+        self.assertEqual(Receipt.of(dict(receipt.headers)), Receipt(*ids, 2, 2, {1: 2}))
+        self.assertEqual(self.committed("t", 1)[1].headers, ((DELIVERY_ID, delivery_id("t", b"b", 1, START_MS)),))
+        rows = [{"tombstones": [2, 5], "records": [[1, 0, 2]]}]
+        self.assertEqual(
+            self.scheduler.deliveries(0), {"term": self.own.term, "serial": 1, "settled": True, "rows": rows}
+        )
+        self.assertEqual([self.scheduler.deliveries(after)["rows"] for after in (-1, 1, 99)], [None, [], []])
+
+    def test_partitions(self):
+        """If this failed, scheduled records would go to other partitions than those of their keys."""
+        keys = [b"%d" % number for number in range(6)]
+        self.add(*(schedule(key, key=key, partition=None) for key in keys))
+        self.add(*(schedule(name, key=None, partition=None) for name in (b"x", b"y")))
+        self.assertEqual(self.delivered(1), [*(key for key in keys if partition_of(key, 2)), b"y"])
+
+    def test_deliveries_of_limited_size(self):
+        """If this failed, the records that do not fit into a delivery would be lost."""
+        self.patch(scheduler, "MAX_BYTES", 1)
+        self.add(schedule(b"a"), schedule(b"b"))
+        self.assertEqual((self.delivered(), self.scheduler.deliveries(0)["serial"]), ([b"a", b"b"], 2))
+
+    def test_transactions_of_clients(self):
+        """If this failed, an open or aborted transaction would schedule, or an open one could not cancel."""
+        for epoch, committed, expected in (0, False, [b"old"]), (1, True, [b"old", b"new"]):
+            self.add(
+                schedule(b"a", value=b"old"), schedule(b"a", value=b"new", **IN_TRANSACTION | {"producer_epoch": epoch})
+            )
+            self.assertEqual(self.delivered(), expected[:-1])
+            finish(self.own, IN_TRANSACTION["producer_id"], committed=committed, epoch=epoch)
+            self.assertEqual(self.delivered(), expected)
+
+    def test_a_schedule_is_replaced_during_its_delivery(self):
+        """If this failed, the delivery's tombstone would delete the new version, or the old one would be delivered."""
+        for count, is_before in enumerate((True, False), 1):
+            self.add(schedule(b"%d" % count), schedule(b"other"))
+            self.at_the_tombstones(schedule(b"%d" % count, 1000), is_before)
+            self.assertEqual((self.delivered(), self.status("pending")), ([b"other"] * count, (count,)))
+
+    def test_a_schedule_is_cancelled_during_its_delivery(self):
+        """If this failed, a record would be delivered although its cancellation came first."""
+        self.add(schedule(b"a"))
+        self.at_the_tombstones(cancellation(b"a"), True)
+        self.assertEqual((self.delivered(), self.scheduler.delivered), ([], 0))
+
+    def test_a_trimmed_schedule(self):
+        """If this failed, a schedule without a record would stay pending, or deliver its neighbor."""
+        self.add(schedule(b"a", 1), schedule(b"b", 2))
+        self.wait()
+        self.own.follow_start(1)
+        self.node.now_ms += 1
+        self.assertEqual((self.delivered(), self.status("pending")), ([], (1,)))
+
+    def test_a_new_term(self):
+        """If this failed, a new leader would repeat deliveries, or let a backup divide an open one."""
+        self.add(schedule(b"a"), schedule(b"b", 1), cancellation(b"b", **IN_TRANSACTION))
+        self.wait()
+        self.node.result(self.own.step_down)
+        self.assertEqual((self.service.schedulers, self.status("state", "pending")), ({}, ("unavailable", None)))
+        self.own.touch()
+        self.node.now_ms += 1
+        self.assertEqual((self.delivered(), self.scheduler.deliveries(0)["settled"]), ([b"a"], False))
+        finish(self.own, IN_TRANSACTION["producer_id"], committed=False)
+        self.assertEqual((self.delivered(), self.scheduler.deliveries(0)["settled"]), ([b"a", b"b"], True))
+
+
+class HindranceTests(ScheduleCase):
+    def test_copies_deliver_nothing(self):
+        """If this failed, both a cluster and its copy would deliver a schedule."""
+        hindrances = (
+            (OWN, RESTORING, "paused"),
+            (OWN, FENCED, "paused"),
+            (OWN, UNRECONCILED, "failing"),
+            ("t", RESTORING, "failing"),
+        )
+        for count, (topic, config, state) in enumerate(hindrances):
+            self.add(schedule(b"a", self.node.now_ms - START_MS + 1))
+            self.node.configure(topic, **{config: "true"})
+            self.node.now_ms += 100_000
+            end = self.own.high_watermark
+            self.assertEqual((len(self.delivered()), self.status("state", "due")), (count, (state, 1)), config)
+            self.assertEqual((self.own.high_watermark, len(list(self.service.problems()))), (end, state == "failing"))
+            self.node.configure(topic, **{config: None})
+            self.assertEqual(len(self.delivered()), count + 1)
+
+    def test_a_node_that_is_not_fit(self):
+        """If this failed, a node would deliver by outdated configs, or after its disk has failed."""
+        self.node.cluster.caught_up = False
+        self.add(schedule(b"a"))
+        self.assertEqual(self.delivered(), [])
+        self.node.cluster.caught_up = True
+        self.service.disk_failed()
+        self.service.topic_changed(OWN)
+        self.assertEqual(self.delivered(), [])
+
+    def test_refused_records(self):
+        """If this failed, a refused record would be lost, block the others, or go unreported."""
+        self.node.configure(max_message_bytes="300", cleanup_policy="compact")
+        fitting = [bytes([number]) * 150 for number in range(2)]
+        self.add(schedule(b"large", value=bytes(300)), *(schedule(each[:1], value=each) for each in fitting))
+        self.add(schedule(b"keyless", key=None), schedule(b"nowhere", partition=2))
+        self.assertEqual((self.delivered(), self.status("state", "pending")), (fitting, ("failing", 3)))
+        for late_ms, count in (FAILING_S * 1000 - 1, 0), (FAILING_S * 1000, 1):
+            self.node.now_ms = START_MS + int(late_ms)
+            self.assertEqual(len(list(self.service.problems())), count)
+        self.add(cancellation(b"nowhere"))
+        self.node.configure(max_message_bytes=None, cleanup_policy=None)
+        self.assertEqual(
+            (self.delivered()[2:], self.status("state", "pending")), ([bytes(300), b"keyless"], ("running", 0))
+        )
+
+    def test_a_partition_that_fails(self):
+        """If this failed, its records would count as delivered, or those of other partitions would be repeated."""
+        patch = self.patch(self.node.replica("t", 1), "append", lambda *_: fail(NotLeading("no quorum")))
+        self.add(schedule(b"a"), schedule(b"b", partition=1))
+        self.wait()
+        self.assertEqual((self.delivered(), self.scheduler.index.pending), ([b"a"], 1))
+        self.assertEqual(self.scheduler.status()["error"], "t-1: no quorum")
+        patch.restore()
+        self.assertEqual((self.delivered(1), self.delivered()), ([b"b"], [b"a"]))
+
+    def test_a_commit_that_is_refused(self):
+        """If this failed, a failed transaction would count as a delivery, or stay open."""
+        patch = self.patch(self.node.transactions, "end", lambda *_: fail(TransactionRefused(errors.PRODUCER_FENCED)))
+        self.add(schedule(b"a"))
+        self.wait(1)
+        self.assertEqual((self.scheduler.delivered, self.scheduler.status()["state"]), (0, "failing"))
+        patch.restore()
+        self.assertEqual((self.delivered(), self.status("state")), ([b"a"], ("running",)))
+
+    def test_bit_rot(self):
+        """If this failed, a corrupt schedule would be delivered with a new, valid checksum."""
+        self.add(schedule(b"a", 1, b"intact"))
+        self.wait()
+        read, reported = self.own.batches_at, []
+        self.own.batches_at = lambda *at: read(*at)._replace(
+            chunks=[b"".join(read(*at).chunks).replace(b"intact", b"rotten")]
+        )
+        self.own.read_failed = reported.append
+        self.node.now_ms += 1
+        self.assertEqual((self.delivered(), self.status("state"), bool(reported)), ([], ("unavailable",), True))
+
+    def test_the_limit_of_pending_schedules(self):
+        """If this failed, schedules could fill the memory, or could not be replaced at the limit."""
+        self.node.configure(**{MAX_PENDING: "2"})
+        for name, refused in (b"a", [False, False]), (b"b", [False, True]):
+            self.add(schedule(name, 1))
+            self.wait(1)
+            self.assertEqual([bool(self.own.schedule_refusal(each)) for each in (b"a", b"new")], refused)
+
+    def test_permissions_of_reports(self):
+        """If this failed, a user could learn about the deliveries of any topic."""
+        acls = {each.name: each.acl for each in self.service.operations()}
+        self.assertEqual({acls["scheduled/next/"], acls["scheduled/deliveries/"]}, {ReportAcl.DESCRIBE_TOPIC})

@@ -1,0 +1,107 @@
+"""The requests of `S3Bucket`, with obstore's store in memory in place of its S3 client. Nothing is sent."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from unittest import mock
+
+from obstore.store import MemoryStore
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.buckets import MIN_MAPPED_BYTES, ObjectMissing, StoreError, open_bucket
+from tests.buckets.test_urls import ENDPOINT, KEYS
+
+TIER = "quick"
+
+
+class RequestTests(SynchronousTestCase):
+    def setUp(self):
+        self.store = mock.Mock(wraps=MemoryStore())
+        self.connect = self.enterContext(mock.patch("obstore.store.S3Store", return_value=self.store))
+        self.keys = Path(self.mktemp())
+        self.keys.write_text(KEYS)
+        self.bucket = open_bucket("s3://events/prod", str(self.keys))
+
+    def setting(self, name):
+        """An argument of the client that serves the next request."""
+        self.bucket.list("")
+        return self.connect.call_args.kwargs[name]
+
+    def names(self, *arguments):
+        return [each.name for each in self.bucket.list(*arguments)]
+
+    def test_objects(self):
+        """If this failed, the wrong objects or bytes would be listed, read or deleted."""
+        large = bytes(range(256)) * (MIN_MAPPED_BYTES // 256) + b"end"
+        for name, data in ("a/2/z", b"abcd"), ("a/1/x", large), ("a/1/y", b""), ("ab/x", b""):
+            self.bucket.put(name, data)
+        self.assertEqual((self.bucket.folders("a"), self.names("a/", "a/1/x", 1)), (["1", "2"], ["a/1/y"]))
+        self.assertEqual([each.size for each in self.bucket.list("a")], [len(large), 0, 4])
+        self.assertEqual((self.bucket.get("a/1/x"), self.bucket.get_range("a/2/z", 1, 3)), (large, b"bc"))
+        for names in [], ["a/1/x", "a/2/z"]:
+            self.bucket.delete(names)
+        self.assertEqual((self.names(""), self.setting("prefix")), (["a/1/y", "ab/x"], "prod"))
+        self.assertEqual([self.bucket.exists(name) for name in ("a/1/x", "a/1/y")], [False, True])
+
+    def test_errors(self):
+        """If this failed, an outage would look like a missing object, or a message would reveal a key."""
+        self.keys.write_text(KEYS + "AWS_SESSION_TOKEN=ticket\nAWS_CREDENTIAL_EXPIRATION=2001-01-01T00:00:00+00:00")
+        self.assertRaises(ObjectMissing, self.bucket.get, "a")
+        for self.store.get.side_effect, text in (
+            (FileNotFoundError("<Code>NoSuchBucket</Code>"), "responded with NoSuchBucket"),
+            (OSError("<Code>Denied</Code><Message>dummy hunter2 ticket</Message>"), "Denied (*** *** ***)"),
+            (OSError("status code: 503 Slow Down"), "503 Slow Down; the keys expired"),
+            (OSError("TimedOut"), "did not respond in time"),
+            (OSError("InvalidCertificate(Expired)"), "invalid certificate: Expired"),
+            (type("PanicException", (BaseException,), {})("odd\n\nDebug source: dump"), ": odd;"),
+        ):
+            error = self.assertRaises(StoreError, self.bucket.exists, "a")
+            self.assertEqual((text in str(error), error.__cause__), (True, None), error)
+        self.store.put.side_effect = [FileNotFoundError(), None]
+        self.assertIs(type(self.assertRaises(StoreError, self.bucket.put, "a", b"")), StoreError)
+
+    def test_a_store_that_demands_checksums(self):
+        """If this failed, a refused upload would count as done, or its retry would send an empty file."""
+        sent = []
+
+        def put(_name, file, **_options):
+            sent.append(file.read())
+            if "checksum_algorithm" not in self.connect.call_args.kwargs["config"]:
+                raise OSError("Content-MD5 is required")
+
+        self.store.put.side_effect = put
+        self.bucket.upload("a", io.BytesIO(b"data"))
+        self.assertEqual(sent, [b"data"] * 2)
+
+    def test_deletions_that_fail(self):
+        """If this failed, objects would count as deleted although the store has refused, or has not been asked."""
+        for causes in ["AccessDenied"], ["NoSuchKey", "NoSuchKey", "AccessDenied"], ["status code: 400"] * 2:
+            self.store.delete.side_effect = [*map(OSError, causes), None]
+            self.assertRaises(StoreError, self.bucket.delete, ["a", "b"])
+        self.bucket.put("a", b"")
+        self.store.delete.side_effect = [OSError("NotImplemented"), mock.DEFAULT]
+        self.bucket.delete(["a"])
+        self.assertEqual((self.names(""), self.setting("config")["disable_bulk_delete"]), ([], "true"))
+
+    def test_keys_that_change(self):
+        """If this failed, new keys would need a restart, or a half-written file would switch to the machine's role."""
+        self.bucket = open_bucket("s3://events", str(self.keys), use_role=True)
+        for text, secret, is_valid in (
+            (ENDPOINT, "hunter2", False),
+            (KEYS + "export AWS_SECRET_ACCESS_KEY='new' # May", "new", True),
+        ):
+            self.keys.write_text(text)
+            self.assertEqual(
+                (self.setting("credential_provider")()["secret_access_key"], self.bucket.keys_error is None),
+                (secret, is_valid),
+            )
+
+    def test_encryption(self):
+        """If this failed, records would be sent or stored unencrypted, or requests unsigned."""
+        self.assertTrue(self.setting("client_options")["allow_http"])
+        self.keys.write_text(KEYS.replace("http:", "https:") + "AWS_SERVER_SIDE_ENCRYPTION=AES256")
+        self.assertFalse(self.setting("client_options")["allow_http"])
+        self.assertEqual(
+            [self.setting("config")[key] for key in ("server_side_encryption", "skip_signature")], ["AES256", False]
+        )
