@@ -120,7 +120,7 @@ class PromotionFinisher(ClusterListener):
         edit = (PROMOTION, "set", json.dumps(outcome._asdict())) if any(outcome) else (PROMOTION, "delete", None)
         result_or_raise(await self._cluster.submit(EditConfigs("topic", topic.name, (edit,))))
         for failure in outcome.failures:
-            self.log.error("a promotion has not reconciled {failure}", failure=failure)
+            self.log.error("a promotion has not reconciled {what}", what=failure)
 
     async def _reconcile(self, target: str, work: str, replica: Replica, outcome: Reconciliation) -> None:
         term = replica.term
