@@ -57,7 +57,7 @@ def controller_of(scene):
 
 
 class RowCase(SynchronousTestCase):
-    """The fixture of `RowTests`, here and in the long suite."""
+    """The fixture of `RowTests`, here and in `test_unfit_nodes.py`."""
 
     def taken_over(self, scene, topic, leader, check, seconds=10.0):
         scene.wait("another node leads", lambda: scene.leads(topic) not in ("", leader.name), seconds, every=20)
@@ -330,7 +330,7 @@ class CutLinkTests(SynchronousTestCase):
 
 
 class DiagnosisTests(SynchronousTestCase):
-    """Two worlds of `tests.support.simulator.cluster.partial`. The long suite runs all faults."""
+    """Two worlds of `tests.support.simulator.cluster.partial`. `test_partial_failures.py` runs all faults."""
 
     def test_a_cut_link_is_named(self) -> None:
         """If this failed, `doctor` would miss a cut link, or call the only node safe to stop that reaches both ends."""

@@ -147,7 +147,7 @@ class CutLinkTests(SynchronousTestCase):
 
 
 class DiagnosisTests(SynchronousTestCase):
-    """Two worlds of `tests.support.simulator.cluster.partial`. The long suite runs all faults."""
+    """Two worlds of `tests.support.simulator.cluster.partial`. `test_partial_failures.py` runs all faults."""
 
     def test_a_hung_disk_is_named(self) -> None:
         """If this failed, `doctor` would say that everything works, and allow a stop that ends all writes."""

@@ -5,18 +5,21 @@ from __future__ import annotations
 from pathlib import Path
 from unittest import mock
 
+from OpenSSL import SSL
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors.sources import SourcesFile
 from nebula.broker.trust.certificate_files import trusting_context
-from nebula.broker.trust.client_trust import client_authorities
-from nebula.broker.trust.secret import admin_password, read_secrets
+from nebula.broker.trust.client_trust import ClientTrust, client_authorities
+from nebula.broker.trust.secret import Secret, admin_password, read_secrets
 from nebula.model import StartRefused
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.broker.mirrors.pair import short_intervals
+from tests.broker.trust.handshake import connect
 from tests.cli.running import nebula
 from tests.support.authorities import pem, sign
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -88,6 +91,21 @@ class SourcesFileTests(SynchronousTestCase):
         self.assertEqual((source.addresses, source.settings.password), ([("a", 1), ("b", 2)], SECRET))
         self.assertNotIn(SECRET, repr(source))
 
+    def test_tls_verifies_the_source(self) -> None:
+        """If this failed, a mirror would send its credentials to any server, or not show its own certificate."""
+        authority, secrets = sign(["an authority"]), [Secret(b"the source")]
+        intermediate = sign(["an intermediate"], authority)
+        own = sign(["mirror.example.org"], intermediate)
+        self.write("ca.pem", client_authorities(secrets))
+        self.write("own.pem", own.key_as() + pem(own, intermediate))
+        path = self.write("sources.toml", f'{BROKERS}ca = "ca.pem"\ncertificate = "own.pem"'.encode())
+        tls = SourcesFile(path).sources["old"].tls
+        server = ClientTrust(secrets, ["old1"], client_ca=self.write("clients.pem", pem(authority)))
+        self.assertEqual(connect(tls("old1"), server).get_peer_certificate(as_cryptography=True), own.certificate)
+        self.assertRaises(SSL.Error, connect, tls("old2"), server)
+        self.assertRaises(SSL.Error, connect, tls("old1"), ClientTrust([Secret(b"another")], ["old1"]))
+
+    @in_tier("gate")
     def test_a_client_certificate(self) -> None:
         """If this failed, a source that requires client certificates could not be followed,
         or a new source would need a restart."""
@@ -119,6 +137,7 @@ class SourcesFileTests(SynchronousTestCase):
             "the record is copied", lambda: "orders" in client.topics() and client.offsets("orders") == {0: (0, 1)}
         )
 
+    @in_tier("gate")
     def test_sasl_plain(self) -> None:
         """If this failed, a source that offers only PLAIN could not be followed,
         or its refusal would show the password."""

@@ -34,3 +34,21 @@ def handshake(trust: Any, context: ssl.SSLContext, name: str, here: str) -> ssl.
             with contextlib.suppress(SSL.WantReadError):
                 heard.write(server.bio_read(1 << 16))
     return client
+
+
+def connect(options: Any, trust: Any) -> SSL.Connection:
+    """The server's side after a handshake with a Twisted client. :raises SSL.Error: one side refuses the other."""
+    refusals: list[Any] = []
+    factory, transport = SimpleNamespace(wrappedFactory=None), SimpleNamespace(getHost=object)
+    at = SimpleNamespace(transport=transport, factory=factory, failVerification=refusals.append)
+    client, server = options.clientConnectionForTLS(at), trust.serverConnectionForTLS(at)
+    client.set_connect_state()
+    server.set_accept_state()
+    for sender, receiver in [(client, server), (server, client)] * 2:
+        with contextlib.suppress(SSL.WantReadError):
+            sender.do_handshake()
+        with contextlib.suppress(SSL.WantReadError):
+            receiver.bio_write(sender.bio_read(1 << 16))
+    if refusals:
+        raise SSL.Error(refusals)
+    return server

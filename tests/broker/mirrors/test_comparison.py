@@ -1,0 +1,158 @@
+"""The parts of a comparison with the source: obstacles, stillness, log ranges, compaction changes and polled jobs."""
+
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.mirrors import sources
+from nebula.broker.mirrors.compaction_changes import CLOSE_S, CompactionChanges
+from nebula.broker.mirrors.comparison import STILL_S, Comparison, Stillness
+from nebula.broker.mirrors.log_comparison import FRESH_S, LogComparison
+from nebula.broker.mirrors.polled_jobs import LEASE_S, MAX_JOBS, WAIT_S, PolledJobs
+from nebula.broker.mirrors.requests import parse_mirror_request
+from nebula.broker.mirrors.types import LocalLog, MirrorRefused
+from tests.broker.mirrors.manual_mirror import ORDERS, Source, SourceCore
+
+TIER = "quick"
+
+
+class ObstacleTests(SynchronousTestCase):
+    def test_invalid_requests(self):
+        """If this failed, an operator could accept differing records, or a comparison that has not ended."""
+        accepts = ('["records"]', '["checking"]', '["lag", "error:x"]', '{"lag": 1}', "[" + '"lag",' * 1000 + '"lag"]')
+        for text in ("", "[]", "{}", *(f'{{"name": "old", "accept": {each}}}' for each in accepts)):
+            self.assertRaises(MirrorRefused, parse_mirror_request, text)
+
+    def test_stillness_counts_until_a_round_begins(self):
+        """If this failed, a slow round would count as time in which the source stood still."""
+        stillness = Stillness("producers", "moved")
+        for began, ended, value, expected in (
+            (0, 1, "a", ["checking"]),
+            (STILL_S, 9, "a", ["checking"]),
+            (1 + STILL_S, 9, "a", []),
+            (10, 10, "b", ["producers"]),
+            (9 + STILL_S, 20, "b", ["producers"]),
+            (10 + STILL_S, 20, "b", []),
+        ):
+            stillness.observe({"orders": value}, ended, found := Comparison(began, True))
+            self.assertEqual([each.kind for each in found.obstacles], expected, began)
+
+
+class LogRangeTests(SynchronousTestCase):
+    """The source has the offsets 1 and 2 in epoch 3."""
+
+    def setUp(self):
+        source = Source()
+        self.log = source.create("orders", "a=1", "b=2", "c=3")
+        self.log.start = 1
+        self.patch(sources, "ReactorHost", lambda *_settings: SourceCore(source))
+        self.patch(sources, "list_offsets", SourceCore.list_offsets)
+        self.client = sources.SourceClient(Clock(), sources.MirrorSource([], None, None))
+        self.successResultOf(self.client.refresh(None))
+
+    def kinds(self, start=1, appended_end=None, epoch=3, **changes):
+        row = {"state": "copying", "end": 3, "source_end": 3, "lag_seconds": 0.0, **changes}
+        log, found = LocalLog(start, appended_end or row["end"], 3, epoch), Comparison(STILL_S, True)
+        comparison = LogComparison(self.client, SimpleNamespace(topic={}.get), Clock())
+        self.successResultOf(
+            comparison.compare(self.client.cluster.metadata.topics, {ORDERS: row}, {ORDERS: log}, found)
+        )
+        return " ".join(each.kind for each in found.obstacles)
+
+    def test_only_an_equal_and_settled_log_passes(self):
+        """If this failed, a partition would be promoted with other offsets than the source's, or on outdated
+        evidence."""
+        for changes, expected in (
+            ({}, ""),
+            ({"lag_seconds": FRESH_S}, ""),
+            ({"lag_seconds": FRESH_S + 1}, "checking"),
+            ({"end": 2}, "lag"),
+            ({"end": 4}, "checking stopped"),
+            ({"start": 0}, "lag"),
+            ({"start": 2}, "starts"),
+            ({"appended_end": 4}, "checking"),
+            ({"epoch": 2}, "checking"),
+            *(({"state": state}, state) for state in ("stopped", "failing", "checking")),
+        ):
+            self.assertEqual(self.kinds(**changes), expected, changes)
+
+    def test_an_unconfirmed_epoch_is_an_obstacle(self):
+        """If this failed, a lost epoch, or an election during the comparison, would not block a promotion."""
+        self.log.epoch_end = 2, 3
+        self.assertEqual(self.kinds(), "stopped")
+        self.log.epoch = 4
+        self.assertEqual(self.kinds(), "checking")
+
+
+def compacted(seconds):
+    return {"cleanup.policy": "compact", "delete.retention.ms": str(int(seconds * 1000))}
+
+
+class CompactionChangeTests(SynchronousTestCase):
+    def test_which_changes_may_leave_other_records(self):
+        """If this failed, tombstones could expire uncopied under a new config, or every change would be a loss."""
+        changes, long, short = CompactionChanges(), compacted(2 * CLOSE_S + 1), compacted(2 * CLOSE_S)
+        changes.note_configs("followed", 0)
+        for old, new, expected in (
+            ({}, {}, [False, False]),
+            (short, short, [False, False]),
+            (long, {}, [True, True]),
+            ({}, long, [False, True]),
+            (long, short, [True, True]),
+            (short, long, [True, True]),
+        ):
+            self.assertEqual(
+                [changes.may_differ(name, old, new, CLOSE_S) for name in ("followed", "other")], expected, (old, new)
+            )
+
+    def test_a_lag_or_a_pause_ends_close_following(self):
+        """If this failed, a change during an outage of the mirror would count as harmless."""
+        for lag, pause, expected in (
+            (CLOSE_S, CLOSE_S, False),
+            (CLOSE_S + 1, 1, True),
+            (None, 1, True),
+            (0, CLOSE_S + 1, True),
+        ):
+            changes = CompactionChanges()
+            changes.note_configs("orders", 0)
+            changes.note_lags({ORDERS: {"lag_seconds": lag}}, pause)
+            self.assertEqual(changes.may_differ("orders", {}, compacted(3600), pause + 1), expected, (lag, pause))
+
+
+class PolledJobTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock, self.started = Clock(), []
+        self.jobs = PolledJobs(self.clock)
+
+    def poll(self, key="job"):
+        async def work():
+            self.started.append(Deferred())
+            return await self.started[-1]
+
+        polled = ensureDeferred(self.jobs.poll(key, work))
+        self.clock.advance(WAIT_S)
+        self.jobs.tick()
+        return polled
+
+    def test_a_job_lives_while_it_is_polled(self):
+        """If this failed, a long comparison would never end, or an abandoned one would run on."""
+        self.assertEqual({self.successResultOf(self.poll()) for _ in range(int(2 * LEASE_S))}, {None})
+        self.started[0].callback("equal")
+        self.assertEqual([self.successResultOf(self.poll()) for _ in range(2)], ["equal", None])
+        self.clock.advance(LEASE_S - WAIT_S)
+        self.jobs.tick()
+        self.assertEqual([each.called for each in self.started], [True, True])
+
+    def test_the_number_of_jobs_is_limited(self):
+        """If this failed, clients could start any number of comparisons."""
+
+        async def wait():
+            await Deferred()
+
+        polls = [ensureDeferred(self.jobs.poll(key, wait)) for key in range(MAX_JOBS + 1)]
+        self.assertIn("in progress", self.failureResultOf(polls.pop(), MirrorRefused).getErrorMessage())
+        self.jobs.tick(0.0)
+        for each in polls:
+            self.assertIn("cancelled", self.failureResultOf(each, MirrorRefused).getErrorMessage())

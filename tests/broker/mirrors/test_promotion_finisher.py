@@ -1,0 +1,98 @@
+"""The corrections of schedule topics and of the schema registry after a promotion."""
+
+import json
+
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being_promoted
+from nebula.levels import SIXTH
+from nebula.records.schedules import AT, DELIVERED, DELIVERY_ID, Receipt, delivery_id
+from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase
+
+TIER = "quick"
+
+SCHEDULES = "__schedules.orders"
+FIRST_ID = delivery_id("orders", b"first", 0, START_MS)
+
+
+class ScheduleTests(ManualMirrorCase):
+    def setUp(self):
+        super().setUp()
+        self.schedules = self.source.create(SCHEDULES, cleanup_policy="compact")
+        self.schedules.publish("first=1", "second=2", headers=[(AT, b"%d" % START_MS)])
+
+    def mark_delivered(self, end):
+        """Write the tombstone of the first schedule, and a receipt with the target's end."""
+        ids = (self.source.topics[name].id.hex() for name in ("orders", SCHEDULES))
+        self.schedules.publish("first", headers=[(DELIVERED, b"0")])
+        self.schedules.publish("receipt", headers=Receipt(*ids, 2, 1, {0: end}).stored()[2])
+
+    def corrections(self):
+        self.assertFalse(is_being_promoted(self.configs(SCHEDULES)))
+        return [each for offset, each in self.records(SCHEDULES).items() if offset >= self.schedules.end]
+
+    def test_a_delivered_schedule_is_removed(self):
+        """If this failed, a record would be delivered twice, or a pending schedule would be deleted."""
+        self.log.publish("first=1", headers=[(DELIVERY_ID, FIRST_ID)])
+        self.follow()
+        self.assertTrue(self.promote())
+        self.run_for(1)
+        self.assertEqual(self.corrections(), ["first"])
+        self.assertIn("removed 1 schedule", self.configs(SCHEDULES)[PROMOTION])
+
+    def test_a_delivery_that_was_not_copied_is_repeated(self):
+        """If this failed, a scheduled record would be in neither topic."""
+        self.mark_delivered(end=4)
+        self.follow()
+        self.order("delete")
+        self.run_for(1)
+        self.assertEqual(self.corrections(), [f"recovered-{FIRST_ID.decode()}=1"])
+
+    def test_a_confirmed_delivery_needs_no_correction(self):
+        """If this failed, a delivery that both topics have would be repeated."""
+        self.mark_delivered(end=3)
+        self.follow()
+        self.assertTrue(self.promote(now=True))
+        self.assertEqual((self.corrections(), self.configs(SCHEDULES).get(PROMOTION)), ([], None))
+
+    def test_a_compacted_schedule_is_reported(self):
+        """If this failed, a promotion would hide that a scheduled record is lost."""
+        self.mark_delivered(end=4)
+        del self.schedules.batches[0]
+        self.follow()
+        self.assertTrue(self.promote(now=True))
+        self.assertIn("has compacted: 'first'", json.loads(self.configs(SCHEDULES)[PROMOTION])["failures"][0])
+
+    def test_the_topic_must_be_open(self):
+        """If this failed, corrections would take offsets of a mirror, or run together with those of a restore."""
+        self.follow()
+        self.node.submit(EditConfigs("topic", SCHEDULES, ((PROMOTION, "set", UNFINISHED),)))
+        self.node.create("__schedules.restored", cleanup_policy="compact", **{PROMOTION: UNFINISHED, UNRECONCILED: "x"})
+        self.run_for(1)
+        self.assertEqual(
+            [self.configs(name)[PROMOTION] for name in (SCHEDULES, "__schedules.restored")], [UNFINISHED] * 2
+        )
+
+    def test_below_level_7(self):
+        """If this failed, nodes would make corrections that the command of an earlier release makes too."""
+        self.state.level = SIXTH
+        self.mark_delivered(end=4)
+        self.follow()
+        self.assertTrue(self.promote(now=True))
+        self.assertEqual(self.corrections(), [])
+
+
+class SchemaTests(ManualMirrorCase):
+    def after_promotion(self, **options):
+        self.source.create("_schemas", cleanup_policy="compact")
+        self.follow()
+        self.assertTrue(self.promote(**options))
+        self.assertNotIn(PROMOTION, self.configs("_schemas"))
+        return self.records("_schemas")
+
+    def test_now_skips_ids(self):
+        """If this failed, a new schema would get an ID that the source has given to another."""
+        self.assertIn("NOOP", self.after_promotion(now=True)[0])
+
+    def test_a_planned_promotion_skips_none(self):
+        """If this failed, schema IDs would jump although the registries were compared."""
+        self.assertEqual(self.after_promotion(), {})

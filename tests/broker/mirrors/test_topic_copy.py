@@ -1,0 +1,179 @@
+"""Which topics a mirror creates or adopts, and which configs it gives them."""
+
+from nebula.cluster.commands import EditConfigs
+from nebula.cluster.configs import FENCED
+from nebula.cluster.mirrors import MIRROR, PROMOTED, SetMirror
+from nebula.errors.client import NotAuthorised
+from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourcePartition, batch_of
+
+TIER = "quick"
+
+
+class TopicCase(ManualMirrorCase):
+    def mirrored(self):
+        return {row["topic"] for row in self.status()["partitions"]}
+
+
+class SelectionTests(TopicCase):
+    def test_the_pattern_selects_whole_names(self):
+        """If this failed, a mirror would copy internal or unwanted topics, or leave out the schedules of its own."""
+        for name in ("orders2", "__consumer_offsets", "__schedules.orders2", "_schemas"):
+            self.source.create(name)
+        self.source.create("__schedules.orders", cleanup_policy="compact")
+        self.follow(topics="orders|__consumer_offsets")
+        self.assertEqual(self.mirrored(), {"orders", "__schedules.orders"})
+        self.assertIn("schemas are not copied", self.notes())
+
+    def test_a_pattern_that_matches_nothing(self):
+        """If this failed, a mirror without topics could be promoted."""
+        self.follow(topics="typo")
+        self.assert_obstacles(r"matches 'typo' \[topics\]")
+
+    def test_partitions_are_added(self):
+        """If this failed, the records of a new partition would not be copied."""
+        self.follow()
+        self.source.topics["orders"].partitions.append(added := SourcePartition())
+        added.publish("a=1")
+        self.next_round()
+        self.run_for(1)
+        self.assertEqual([row["end"] for row in self.status()["partitions"]], [3, 1])
+
+    def test_a_promoted_topic_stays_open(self):
+        """If this failed, a second mirror would close a promoted topic without --readopt, or overlook a switch back."""
+        self.source.create("bills")
+        self.follow()
+        self.assertTrue(self.promote())
+        self.source.topics["orders"].configs[PROMOTED] = self.mirrors.cluster_id
+        self.follow()
+        self.assertEqual(self.mirrored(), set())
+        self.assert_obstacles(r"switched back.*: orders \[topics\]", "every matching topic was promoted earlier")
+        self.follow(topics="orders", readopt=True)
+        self.assertEqual((self.mirrored(), self.configs("bills")), ({"orders"}, {PROMOTED: "the-source"}))
+
+
+class ConfigTests(TopicCase):
+    def test_configs_follow_the_source(self):
+        """If this failed, a promoted topic would have other retention than its source, or lose its own replication
+        settings."""
+        there = self.source.topics["orders"]
+        there.configs = {"retention.ms": "5000000", "segment.ms": "9000000", "min.insync.replicas": "2"}
+        self.follow()
+        origin = {MIRROR: f"old/{there.id.hex()}"}
+        self.assertEqual(self.configs(), {"retention.ms": "5000000", "segment.ms": "9000000", **origin})
+        self.node.submit(EditConfigs("topic", "orders", (("min.insync.replicas", "set", "1"),)))
+        there.configs, there.id = {"retention.ms": "-1"}, bytes(16)
+        self.next_round()
+        self.assertEqual(self.configs(), {"retention.ms": "-1", "min.insync.replicas": "1", **origin})
+        self.assert_obstacles()
+
+    def test_configs_that_differ_are_obstacles(self):
+        """If this failed, a topic would be promoted with a cleanup policy that is unknown or not the source's."""
+        self.source.topics["orders"].configs["cleanup.policy"] = "archive"
+        self.follow()
+        self.assert_obstacles(r"cleanup.policy is delete here, and archive at the source: orders \[configs\]")
+        self.assertIn("cleanup.policy=archive is not copied", self.notes())
+        self.source.failures["configs"] = NotAuthorised()
+        self.next_round()
+        self.assert_obstacles(r"not up to date.*orders \[configs\]")
+
+    def test_switching_compaction_off_is_a_possible_loss(self):
+        """If this failed, two clusters that have compacted different records would count as equal."""
+        self.source.topics["orders"].configs["cleanup.policy"] = "compact"
+        self.follow()
+        self.assertEqual(self.status()["lost_tombstones"], [])
+        self.source.topics["orders"].configs.clear()
+        self.next_round()
+        self.assertEqual(self.status()["lost_tombstones"], ["orders-0"])
+
+
+class AdoptionTests(TopicCase):
+    def test_a_prefix_of_the_source_is_adopted(self):
+        """If this failed, a switch back or a restored topic would have to be copied again, or would stay fenced."""
+        self.create_here("orders", "a=1", "b=2", **{FENCED: "true"})
+        for name, records, policy in (
+            ("empty", (), "delete"),
+            ("equal", ("a=1",), "delete"),
+            ("table", ("a=1",), "compact"),
+        ):
+            self.source.create(name, "a=1", cleanup_policy=policy)
+            self.create_here(name, *records, cleanup_policy=policy)
+        self.follow()
+        self.assertEqual(self.mirrored(), {"orders", "empty", "equal", "table"})
+        self.assertEqual((self.records(), list(self.configs())), ({0: "a=1", 1: "b=2", 2: "c=3"}, [MIRROR]))
+        self.assert_obstacles()
+
+    def assert_refused(self, **reasons):
+        self.follow()
+        self.assertEqual(self.mirrored() & reasons.keys(), set())
+        for name, reason in reasons.items():
+            self.assertRegex(self.notes(), f"topic {name} is not mirrored: .*{reason}")
+            self.assertIn(f"topic {name} is not mirrored", self.problems())
+        self.assert_obstacles(r"^not mirrored.*\[topics\]")
+
+    def test_other_records_are_not_adopted(self):
+        """If this failed, a mirror would close an unrelated topic, and append another history to it."""
+        for name in ("longer", "other", "missing", "expired"):
+            self.create_here(name, "a=1", "b=2")
+        self.source.create("longer", "a=1")
+        self.source.create("other", "a=1", "b=other")
+        self.source.create("__schedules.other", cleanup_policy="compact")
+        del self.source.create("missing", "a=1", "b=2", "c=3").batches[1]
+        self.source.create("expired", "a=1", "b=2", "c=3").start = 2
+        self.assert_refused(
+            longer="ends at offset 2 here",
+            other="another record",
+            missing="no longer has the record",
+            expired="none of its last records",
+        )
+        self.assertEqual(self.mirrored(), {"orders"})
+
+    def test_a_compacted_topic_is_compared_in_full(self):
+        """If this failed, a topic that has missed a tombstone, or shares only its keys with the source, would be
+        adopted."""
+        self.create_here("stale", "a=1", "b=2", cleanup_policy="compact")
+        self.create_here("unrelated", "a=1", cleanup_policy="compact")
+        del self.source.create("stale", "a=1", "b=2", cleanup_policy="compact").batches[0]
+        del self.source.create("unrelated", "a=1", "a=2", cleanup_policy="compact").batches[0]
+        self.assert_refused(stale="only the mirror has", unrelated="none of its records")
+
+    def test_topics_in_use_are_not_adopted(self):
+        """If this failed, two writers would fill one topic, or two mirrors would follow each other."""
+        self.node.submit(SetMirror("second", "id", "", "", False, 0))
+        here = {
+            "wide": {"partitions": 2},
+            "restoring": {"nebula_restoring": "true"},
+            "taken": {MIRROR: "second/"},
+            "loop": {},
+            "busy": {},
+        }
+        for name, options in here.items():
+            self.node.create(name, **options)
+            self.source.create(name, "a=1")
+        self.source.topics["loop"].configs[MIRROR] = "new/"
+        self.replica("busy").producers.state.transactions.add(7, 0)
+        self.assert_refused(
+            wide="more partitions",
+            restoring="is filling it",
+            taken="is filling it",
+            loop="a mirror at the source",
+            busy="a transaction is open",
+        )
+
+    def test_adoption_deletes_only_what_retention_would(self):
+        """If this failed, following the source's log start would delete records that only this cluster has."""
+        kept = {
+            "forever": {"retention_ms": "-1"},
+            "young": {"retention_ms": "200000"},
+            "table": {"cleanup_policy": "compact", "retention_ms": "50000", "retention_bytes": "9000000"},
+        }
+        deleted = {
+            "old": {"retention_ms": "50000"},
+            "sized": {"retention_bytes": "9000000"},
+            "consumed": {"nebula_retention_consumed": "true"},
+        }
+        for name, configs in (kept | deleted).items():
+            self.create_here(name, "a=1", time_ms=START_MS - 100_000, **configs)
+            self.append_here(name, batch_of("b=2"))
+            self.source.create(name, "a=1", "b=2").start = 1
+        self.assert_refused(**dict.fromkeys(kept, "older records, offsets 0 to 0"))
+        self.assertEqual({name for name in kept | deleted if self.replica(name).log_start}, set(deleted))

@@ -1,0 +1,197 @@
+"""Each kind of health problem on both sides of its threshold, and the reports on groups and replicas."""
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from twisted.internet.defer import ensureDeferred, succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.monitoring.group_reports import OLD_S, STALLED_S, GroupReports, trend
+from nebula.broker.monitoring.health_checks import MAX_PROBLEMS_PER_KIND, UNREAD_S, HealthChecks
+from nebula.broker.monitoring.node_report import FRESH_S, NodeReporter
+from nebula.broker.monitoring.observer import EventLog
+from nebula.broker.process.turns import Pace
+from nebula.broker.services.problems import health_problem
+from nebula.cluster.commands import DeleteTopic
+from nebula.cluster.groups.records import Committed
+from nebula.model import TopicPartition
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from tests.support.authorities import sign
+from tests.support.simulator.broker import ManualBroker
+
+TIER = "quick"
+
+NOW = datetime(2030, 1, 1, tzinfo=UTC)
+
+
+def listing(*items):
+    return lambda: list(items)
+
+
+class ProblemKindTests(SynchronousTestCase):
+    def found(self, **changes):
+        """The kind, subject and status of each problem. One namespace plays all parts of the node."""
+        empty = "damaged rows shards recent blocked_dead_letters lost_jobs unwritable_states certificates others unfit"
+        node = SimpleNamespace(
+            **dict.fromkeys(empty.split(), list), seconds=float, doubt_ms=int, by_name={}, topics={}, node="n1"
+        )
+        node.me, node.state, node.up = node, SimpleNamespace(topics=node), lambda name: name != "down"
+        node.wall_ms, node.ahead_s = lambda: NOW.timestamp() * 1000, {"n1": 0}.copy
+        vars(node).update(changes)
+        parts = dict.fromkeys(("clock", "cluster", "replicas", "links", "groups", "lag", "shares", "turns"), node)
+        checks = HealthChecks(
+            **parts, certificates=node.certificates, room=lambda: (1, 2), others=node.others, unfit=node.unfit
+        )
+        problems = [(each["kind"], each["about"], each["status"]) for each in checks.all()]
+        self.assertEqual(
+            {row[1] for row in checks.samples() if row[0] == "nebula_trouble"}, {each[:2] for each in problems}
+        )
+        return [" ".join(each) for each in problems]
+
+    def test_certificates(self):
+        """If this failed, a certificate would expire without a warning, or an expired one would be only that."""
+        certificate = sign(["node.example"]).certificate
+        for days, expected in ((14, []), (13.9, ["certificate n1 warn"]), (-0.1, ["certificate n1 bad"])):
+            end = NOW + timedelta(days=days)
+            self.assertEqual(self.found(certificates=listing(Mock(ends={certificate: end}, end=end))), expected)
+
+    def test_clocks(self):
+        """If this failed, a wrong clock would go unreported, or one of two would be blamed without a majority."""
+        self.assertEqual(self.found(ahead_s={"n1": 5, "n2": -5, "down": 99}.copy), [])
+        self.assertEqual(self.found(ahead_s={"n1": 6, "n2": -6}.copy), ["clock n1 warn", "clock n2 warn"])
+        self.assertEqual(self.found(ahead_s={"n1": 0, "n2": -6}.copy, doubt_ms=lambda: 6000), ["clock n1 and n2 warn"])
+
+    def test_restores_and_dead_letters(self):
+        """If this failed, `doctor` would say that everything works while a topic is closed or jobs are dropped."""
+        self.assertEqual(
+            self.found(topics={value: Mock(own={"nebula.restoring": value}) for value in ("true", "false")}),
+            ["restore true warn"],
+        )
+        blocked = Mock(key=Mock(group="jobs"), settings=Mock(most_out=1))
+        self.assertEqual(self.found(blocked_dead_letters=listing(blocked)), ["dead_letter jobs warn"])
+        self.assertEqual(len(self.found(lost_jobs=listing(("jobs", 1)))), 1)
+
+    def test_stalls(self):
+        """If this failed, a stalled event loop or group would go unreported, or a short pause would be reported."""
+        for seconds, expected in ((0.49, []), (0.5, ["turn n1 warn"])):
+            self.assertEqual(self.found(recent=listing(Mock(seconds=0.1), Mock(seconds=seconds))), expected)
+        shard = Mock(groups={"billing": Mock(members={}, since_ms=0, offsets={})})
+        for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing warn"])):
+            self.assertEqual(
+                self.found(shards=listing(shard), rows=listing(PartitionLag("billing", "orders", 0, 1, 2, seconds))),
+                expected,
+            )
+
+    def test_problems_of_other_parts(self):
+        """If this failed, the faults of disks, mirrors and tiers would not reach `doctor`, or one kind would crowd out
+        the rest."""
+        many = listing(*[("fitness", "n1", "", "")] * 99)
+        self.assertEqual(
+            self.found(unfit=many, others=listing(listing(health_problem("tier", "t", "", "")))),
+            ["fitness n1 warn"] * MAX_PROBLEMS_PER_KIND + ["tier t warn"],
+        )
+
+
+class GroupReportTests(SynchronousTestCase):
+    """The group has committed offset 5 in both partitions of a topic."""
+
+    def setUp(self):
+        self.node = node = ManualBroker(offsets_partitions=1, group_initial_delay=0)
+        node.create("orders", 2)
+        ensureDeferred(node.broker.topics.ensure("__consumer_offsets"))
+        for _ in range(4):
+            node.step_on()
+        self.commit(5)
+        self.lags = [PartitionLag("billing", "orders", number, 5, 8, 1.0 + number) for number in (0, 1)]
+        self.lag = SimpleNamespace(
+            rows=lambda: self.lags, settled=succeed, measured_at=node.groups.now(), measured_ms=10**9
+        )
+        self.reports = GroupReports(node.groups, self.lag, node.wall_ms)
+
+    def commit(self, offset):
+        shard = self.node.groups.shard("billing")
+        ensureDeferred(
+            shard.commit(
+                shard.any_group("billing"), {("orders", number): Committed(offset, -1, "", 0) for number in (0, 1)}
+            )
+        )
+        self.node.run()
+
+    def row(self, *keys):
+        row = self.successResultOf(self.reports.rows(Pace(None)))["billing"]
+        return [row[key] for key in keys]
+
+    def test_the_lag_follows_commits(self):
+        """If this failed, the console would show a lag that the group has already read."""
+        for offset, expected in ((5, [6, 2.0]), (7, [2, 2.0]), (8, [0, 0.0])):
+            self.commit(offset)
+            self.assertEqual(self.row("lag", "seconds"), expected)
+
+    def test_an_incomplete_or_old_lag_is_unknown(self):
+        """If this failed, a group would look caught up because a leader has not responded."""
+        both = self.lags
+        for self.lags, age_s in ((both[:1], 0), (both, OLD_S + 1)):
+            self.lag.measured_at -= age_s
+            self.assertEqual(self.row("lag", "topics"), [None, {"orders": None}])
+
+    def test_the_current_lag(self):
+        """If this failed, a lag from the last round would be called current."""
+        for measured, expected in ((None, (False, 6)), ([each._replace(end=9) for each in self.lags], (True, 8))):
+            self.lag.of_group = lambda *_group, rows=measured: succeed(rows)
+            found = self.successResultOf(self.reports.current("billing"))
+            self.assertEqual((found["current"], found["lag"]), expected)
+        self.assertIsNone(self.successResultOf(self.reports.current("unknown")))
+
+    def test_a_group_without_progress(self):
+        """If this failed, an offset that stands still, or a queue at its limit, would go unreported."""
+        first, second = self.lags
+        for change, text in (
+            ({"stalled_s": STALLED_S - 1}, "None"),
+            ({"stalled_s": STALLED_S}, "orders-1 has not moved"),
+            ({"lock_limit": 9}, "orders-1 delivers no new jobs"),
+        ):
+            self.lags = [first, second._replace(**change)]
+            self.assertIn(text, str(*self.row("trouble")))
+            self.assertEqual(self.row("held_up"), [False], "it has no members")
+
+    def test_trends(self):
+        """If this failed, a group that falls behind would be said to catch up."""
+        for point, expected in (
+            ((19, 0), [None, None]),
+            ((20, 1050), ["steady", None]),
+            ((20, 1051), ["rising", None]),
+            ((20, 800), ["falling", 80.0]),
+            ((181, 0), [None, None]),
+        ):
+            self.assertEqual(list(trend([(0, 1000), point]).values()), expected)
+
+
+class NodeReportTests(SynchronousTestCase):
+    def test_each_change_of_a_replica_is_reported(self):
+        """If this failed, other nodes would count a replica that is stopped or deleted as in sync."""
+        node = ManualBroker()
+        node.create("orders")
+        replica, batch = node.replicas.by_name[TopicPartition("orders", 0)], build_batch([(None, b"", (), 0)])
+        reporter = NodeReporter(
+            node.replicas, node.clock, None, EventLog("n1"), {}, dict, lambda _pace: succeed({}), Mock()
+        )
+        self.serial = 99
+
+        def changes(life=reporter.life):
+            node.clock.rightNow += FRESH_S + 0.01
+            self.serial, rows, gone = self.successResultOf(reporter.account(life, self.serial, 0, 0, 0))["replicas"]
+            return [(row.end, row.commit, row.sound) for row in rows if row.group == replica.group] + gone
+
+        self.assertEqual((changes("an earlier process"), changes()), ([(0, 0, True)], []))
+        replica.append(batch, read_header(batch))
+        self.assertEqual(changes(), [(1, 0, True)])
+        node.run()
+        self.assertEqual(changes(), [(1, 1, True)])
+        replica.stopped = True
+        self.assertEqual(changes(), [(1, 1, False)])
+        replica.stopped = False
+        node.submit(DeleteTopic("orders"))
+        self.assertEqual(changes(), [replica.group])

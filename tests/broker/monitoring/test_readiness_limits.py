@@ -1,0 +1,95 @@
+"""Readiness and liveness of a node that is unfit, rejected or isolated, or whose leaders hang."""
+
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred
+
+from nebula.broker.monitoring.health import ISOLATED, Health
+from nebula.model import Position, Voter
+from tests.broker.monitoring.test_health import VOTERS, Replica, StandIn
+
+TIER = "quick"
+
+
+class ReadinessLimitTests(StandIn):
+    def setUp(self):
+        super().setUp()
+        self.findings, self.refusals = [], []
+        self.fitness = SimpleNamespace(findings=self.findings.copy, is_disk_dead=False)
+        self.health = Health(
+            cluster=self.cluster,
+            replicas=self.held,
+            links=self,
+            clock=self.clock,
+            awaited=str,
+            refusals=self.refusals.copy,
+            fitness=self.fitness,
+        )
+
+    def missing(self, asked=None):
+        asked = asked or self.health.ready()
+        self.clock.pump([0.5] * 8)
+        return self.successResultOf(asked)
+
+    def test_an_unfit_or_rejected_node(self):
+        """If this failed, a load balancer would send clients to a node with a hung disk, or to one outside the
+        cluster."""
+        for reasons in (self.findings, self.refusals):
+            reasons.append("a reason")
+            self.assertEqual((self.missing(), self.health.alive()), (["a reason"], ""))
+            reasons.clear()
+        self.fitness.is_disk_dead = True
+        self.assertIn("no fsync", self.health.alive())
+
+    def test_the_metric(self):
+        """If this failed, `nebula_ready` would be 1 for a node that is starting, unfit or stopping."""
+        for self.cluster.caught_up, self.findings[:], expected in ((False, [], 0), (True, ["unfit"], 0), (True, [], 1)):
+            self.assertEqual(next(self.health.samples()), ("nebula_ready", (), expected))
+        self.health.stopping()
+        self.assertEqual(next(self.health.samples())[2], 0)
+
+    def test_a_fault_during_the_check(self):
+        """If this failed, a node that becomes unfit would keep the probe waiting."""
+        self.answer = lambda *_call: Deferred()
+        asked = self.health.ready()
+        self.findings.append("unfit")
+        self.assertEqual(self.missing(asked), ["unfit"])
+
+    def test_a_hung_leader_is_replaced(self):
+        """If this failed, one hung node would make all others fail their readiness checks."""
+        self.answer = lambda *_call: Deferred()
+        asked = self.health.ready()
+        for leader in ("n2", None, "n1"):
+            self.assertNoResult(asked)
+            self.leaders = {1: leader, 2: leader}
+            self.clock.pump([0.5] * 3)
+        self.assertEqual(self.successResultOf(asked), [])
+
+    def test_an_isolated_node(self):
+        """If this failed, a node that misses all elections would be ready."""
+        self.answer, self.others, self.cluster.is_isolated = lambda *_call: Deferred(), {}, True
+        self.assertIn(ISOLATED, self.missing()[0])
+
+    def test_each_replica_counts(self):
+        """If this failed, one missing record, or a missing vote for the controller, would not delay a rolling
+        restart."""
+        self.replicas[1].end_offset = 9
+        self.replicas[0], self.leaders[0] = Replica("controller", 0, 10), "n2"
+        behind = "not caught up: t-1 (1 record behind)"
+        for self.replicas[0].members.voters, expected in (
+            (VOTERS[1:], []),
+            ((Voter("n1", "old"), VOTERS[1]), ["not a voter yet: controller"]),
+        ):
+            self.assertEqual(self.missing(), [behind, *expected])
+
+    def test_only_a_lost_single_replica_is_ignored(self):
+        """If this failed, a node would wait for ever for a lost partition, or not wait for one that can be repaired."""
+        self.replicas[1].members.voters, self.leaders[1] = (), None
+        placement = SimpleNamespace()
+        self.cluster.partition = lambda _group: placement
+        for placement.hosts, self.replicas[1].quarantine, count in (
+            (("n1",), None, 0),
+            (("n1", "n2"), None, 2),
+            (("n1",), Position(1, 1), 2),
+        ):
+            self.assertEqual(len(self.missing()), count)
