@@ -34,6 +34,7 @@ from nebula.client.core.values import (
 )
 from nebula.client.options import ConsumeArguments, SettingArguments
 from nebula.errors.client import InvalidArgument, InvalidRecord
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -300,6 +301,7 @@ class FaceTests(SynchronousTestCase):
                     make(**wrong)  # type: ignore[arg-type]
         self.assertEqual(aio.Client(acks="all", linger=timedelta(milliseconds=5))._core.settings.acks, -1)
 
+    @in_tier("gate")
     def test_help(self) -> None:
         """Broken: `help(Settings)` would print names and defaults, and no explanation;
         that of a record would not name its fields."""

@@ -18,7 +18,7 @@ from nebula.errors import ClientClosed
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got
 
-TIER = "quick"
+TIER = "gate"
 
 PARTITIONS = 2
 RECORDS = 12

@@ -10,7 +10,7 @@ from twisted.trial.unittest import TestCase
 from nebula.client.deferred import Client
 from tests.client.server import Server
 
-TIER = "quick"
+TIER = "gate"
 
 
 class ClockTests(TestCase):

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from nebula import errors as raised
 from nebula.client.core import apis
+from nebula.client.core.group import REST_S
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.scripted import ScriptedCase, one_partition
@@ -132,6 +133,27 @@ class CommitTests(ScriptedCase):
         for expected in ([("stars", 0)], []):
             self.world.run(1.5)
             self.assertEqual(self.records.assignment(), expected)
+
+    def test_member_leaves_after_its_loop_only_if_it_loses_nothing(self):
+        """If this failed, an ended loop would hold its partitions, or a later one would repeat or miss records."""
+        for options, leaves in (({}, 1), ({"auto_commit": False}, 0), ({"instance": "one"}, 0)):
+            self.read(**options)
+            self.records._timeout = 0.6  # as in the blocking and asyncio clients
+            self.result(anext(self.records))
+            self.fails(StopAsyncIteration, anext(self.records))
+            self.world.run(REST_S + 0.5)
+            self.assertEqual((len(self.sent(apis.LEAVE_GROUP)), len(self.records.assignment())), (leaves, 1 - leaves))
+            self.append(b"3")
+            self.assertEqual(self.result(anext(self.records)).offset, 3)
+
+    def test_offsets_include_a_loop_that_has_just_ended(self):
+        """If this failed, a program would see its group behind, or occupied, right after its loop."""
+        self.read()
+        self.result(self.records.poll())
+        self.result(self.records.poll(timeout=0))
+        self.core.group_members()[0].dropped = True
+        self.respond(apis.OFFSET_FETCH, lambda _body: one_partition(committed_offset=self.committed()))
+        self.assertEqual(self.result(self.client.group_offsets("g")), {("stars", 0): 3})
 
     def test_fenced_member_gets_the_error(self):
         """If this failed, two programs with one instance ID would displace each other in silence."""

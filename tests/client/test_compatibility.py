@@ -34,6 +34,7 @@ from nebula.moved import MOVED
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -129,6 +130,7 @@ class ShareGroupTests(SynchronousTestCase):
         self.log: list[str] = []
         self.patch(self.client._core.cluster.environment, "warn", self.log.append)
 
+    @in_tier("gate")
     def test_from_latest(self) -> None:
         """If this failed, a new group could not avoid sending every old mail again."""
         with self.client.consume("mails", group="g", protocol="share", offset="latest") as jobs:
@@ -137,6 +139,7 @@ class ShareGroupTests(SynchronousTestCase):
             jobs.commit()
         self.assertEqual((batch[0].text(), self.log), ("new", []))
 
+    @in_tier("gate")
     def test_from_earliest(self) -> None:
         """If this failed, a new group would begin with a backlog unnoticed,
         or `group_offsets` would not say how far it is."""

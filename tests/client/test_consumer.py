@@ -14,6 +14,7 @@ from nebula.errors.client import CorruptRecords, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from tests.client.world import FakeLink, World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -215,6 +216,7 @@ class ConsumerTests(SynchronousTestCase):
             world.result(world.core.producer.publish("stars", None, "back"))
             self.assertEqual(drain(world, reader, 1), [30])
 
+    @in_tier("gate")
     def test_trouble(self) -> None:
         """If this failed, lost connections, moved leaders and late answers would leave records out or double them."""
         for seed in range(6):

@@ -32,6 +32,7 @@ from nebula.errors import (
     TransactionAborted,
 )
 from nebula.testing import Broker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -84,6 +85,7 @@ class Contract:
     def stored(self: Any, topic: str = "out") -> list[str]:
         return [record.text() for record in self.other.consume(topic, until_end=True)]
 
+    @in_tier("gate")
     @program
     async def test_a_job_is_given_back(self: Any) -> None:
         """If this failed, a queue would skip the jobs before its first worker, or one could not be given back or up."""
@@ -103,6 +105,7 @@ class Contract:
         self.assertEqual(sorted(seen), [("later", 1), ("later", 2), ("never", 1), ("now", 1)])
         self.assertEqual([each.lag for each in self.other.group_lag("g")], [0])
 
+    @in_tier("gate")
     @program
     async def test_records_are_scheduled_replaced_and_cancelled(self: Any) -> None:
         """If this failed, a scheduled record would come early, changed, or after its cancellation,
@@ -164,6 +167,7 @@ class Contract:
                 await got(client.publish("out", "k", "small", timeout=PATIENCE))
         self.assertEqual(self.stored(), [*large, "small"])
 
+    @in_tier("gate")
     @program
     async def test_exactly_once(self: Any) -> None:
         """If this failed, a transaction would commit a group's offsets without the results,
@@ -218,6 +222,7 @@ class Contract:
             with self.assertRaises(CommitFailed):
                 await got(records.commit())
 
+    @in_tier("gate")
     @program
     async def test_a_loop_that_is_left(self: Any) -> None:
         """If this failed, the loop after a `break` would silently miss the partitions of the first one."""
@@ -231,6 +236,7 @@ class Contract:
                 seen += [record.text() for record in batch]
         self.assertCountEqual(seen, NUMBERS)
 
+    @in_tier("gate")
     @program
     async def test_a_loop_that_is_over(self: Any) -> None:
         """If this failed, a loop that has ended by itself would keep partitions or jobs from the rest of its
@@ -283,6 +289,7 @@ class Contract:
             await got(client.dead_letters(record)(record.json if isinstance(client, NebulaClient) else handle)())
         self.assertEqual((topics, self.stored("tenant.out-dead")), (["out-dead"], ["no JSON"]))
 
+    @in_tier("gate")
     @program
     async def test_commit_on_close(self: Any) -> None:
         """If this failed, a program that closes after its batch would never advance and not be told,
@@ -359,6 +366,7 @@ class ThreadTests(Contract, TestCase):
         for record in records:
             yield record
 
+    @in_tier("gate")
     def test_an_iterator_that_is_kept(self) -> None:
         """If this failed, a notebook's variable would keep records from the group,
         or its next loop would miss the new ones."""
@@ -401,6 +409,7 @@ class ThreadTests(Contract, TestCase):
         self.broker.client().add_partitions("out", 3)
         self.assertEqual(self.other.reset_group("g", "out", "earliest"), {("out", each): 0 for each in range(3)})
 
+    @in_tier("gate")
     def test_an_offset_for_each_partition(self) -> None:
         """If this failed, a position copied from the HTTP API would be refused,
         or "10:30" would read the whole topic."""
@@ -422,6 +431,7 @@ class ThreadTests(Contract, TestCase):
         for wrong in {"offset": "10:30"}, {"until": "3:0"}, {"offset": "0:1", "group": "g"}, {"reset": "0:1"}:
             self.assertRaises(InvalidArgument, client.consume, "three", **wrong)
 
+    @in_tier("gate")
     def test_jobs_of_aborted_transactions(self) -> None:
         """If this failed, a queue would run a job that was rolled back,
         or a client would overrule the group's config."""
@@ -439,6 +449,7 @@ class ThreadTests(Contract, TestCase):
             with self.broker.client(isolation=isolation).consume("out", group=name, protocol="share") as jobs:
                 self.assertEqual(next(jobs).text(), first, name)
 
+    @in_tier("gate")
     def test_members_say_where_they_run(self) -> None:
         """If this failed, nobody could tell which worker of a group is slow."""
         self.other.publish("out", "k", "v")
@@ -450,6 +461,7 @@ class ThreadTests(Contract, TestCase):
                 next(records)
                 self.assertEqual([each.client_id for each in client.describe_group("g").members], [name])
 
+    @in_tier("gate")
     def test_a_topic_that_is_not_there(self) -> None:
         """If this failed, a mistyped topic would look like a hang."""
         self.patch(core, "NOTICE_S", 0.3)
@@ -482,12 +494,14 @@ class ThreadTests(Contract, TestCase):
             self.assertEqual([each.text() for each in records.poll(timeout=PATIENCE)], ["2"])
 
 
+@in_tier("gate")
 class AsyncioTests(Contract, TestCase):
     """`nebula.client.aio.Client`."""
 
     make = aio.Client
 
 
+@in_tier("gate")
 class TwistedTests(Contract, TestCase):
     """`nebula.client.deferred.Client`."""
 

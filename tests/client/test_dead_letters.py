@@ -18,6 +18,7 @@ from nebula.errors.client import ClientError, ConnectionRefused, InvalidArgument
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -55,6 +56,7 @@ class LetterTests(SynchronousTestCase):
         [dead] = self.client.consume("orders-dead", until_end=True)
         self.assertEqual(dict(dead.headers)["dead.error"], b"Mute: <exception str() failed>")
 
+    @in_tier("gate")
     def test_an_outage_is_not_its_fault(self) -> None:
         """Broken: in an outage of something else, good records would be set aside."""
         record = next(self.client.consume("orders"))
@@ -62,6 +64,7 @@ class LetterTests(SynchronousTestCase):
             raise ConnectionRefused("elsewhere")
         self.assertEqual(self.client.topics(), ["orders"])
 
+    @in_tier("gate")
     def test_a_database_that_is_away(self) -> None:
         """Broken: while a worker's own database is restarted, good records would be set aside, and count as done."""
         fails, seen = {0: 2, 2: 1}, []
@@ -142,6 +145,7 @@ class LetterTests(SynchronousTestCase):
         (headers,) = (dict(each.headers) for each in self.client.consume("one-dead", until_end=True))
         self.assertEqual((headers["dead.group"], headers["dead.timestamp"]), (b"billing", b"1700000000000"))
 
+    @in_tier("gate")
     def test_a_letter_without_space_for_its_traceback(self) -> None:
         """If this failed, a record near the size limit could not be dead-lettered, and would stop its consumer."""
         self.client.create_topic("small", 1, configs={"max.message.bytes": 1500})
@@ -185,6 +189,7 @@ class LetterTests(SynchronousTestCase):
                 raise ValueError
         self.assertEqual(self.client.topics(), ["orders", "orders-dead", "ordinary"])
 
+    @in_tier("gate")
     def test_no_space_in_a_transaction(self) -> None:
         """If this failed, a letter that fits only without its traceback would abort its transaction, each time."""
         self.client.create_topic("small", 1, configs={"max.message.bytes": 1500})
@@ -199,6 +204,7 @@ class LetterTests(SynchronousTestCase):
         with self.assertRaisesRegex(InvalidArgument, "acks=0"), self.broker.client(acks=0).dead_letters(record):
             raise ValueError
 
+    @in_tier("gate")
     def test_a_pattern_that_matches_the_letters(self) -> None:
         """If this failed, a loop would set its own dead letters aside again, without end."""
         self.client.create_topic("orders-dead", 1)
@@ -210,6 +216,7 @@ class LetterTests(SynchronousTestCase):
                     break
         self.assertEqual(self.client.topics(), ["orders", "orders-dead"])
 
+    @in_tier("gate")
     def test_a_close_from_another_thread(self) -> None:
         """If this failed, `commit_on_close` would commit a record whose handler is still running."""
         records = self.client.consume("orders", group="g", protocol="consumer", commit_on_close=True)
@@ -225,6 +232,7 @@ class LetterTests(SynchronousTestCase):
         for delay in (-1, 86_401, "1m", float("nan")):
             self.assertRaises(InvalidArgument, Retry, delay)
 
+    @in_tier("gate")
     def test_sent_back(self) -> None:
         """Broken: what was set aside by mistake would have to be copied by hand,
         or would come back twice or elsewhere."""
@@ -242,6 +250,7 @@ class LetterTests(SynchronousTestCase):
         self.assertEqual([row[2:] for row in every[:3]], sorted(row[2:] for row in every[3:6]))
         self.assertEqual([row[2:] for row in every[6:]], [(b"d", b"later", (("kind", b"x"),))] * 2)
 
+    @in_tier("gate")
     def test_letters_of_a_queue_go_back(self) -> None:
         """If this failed, `topic resend` would leave the jobs that a share group gave up,
         or publish empty ones in their place."""

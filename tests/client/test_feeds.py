@@ -21,6 +21,7 @@ from tests.client.sharing_leaders import SharingLeaders
 from tests.client.test_group import BEAT
 from tests.client.world import Log, World
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -66,6 +67,7 @@ class Simulated(SynchronousTestCase):
 class GroupFeedTests(Simulated):
     """Consumer groups."""
 
+    @in_tier("gate")
     def test_order_across_deployments(self):
         """If this failed, a record would be lost, repeated or overtaken when workers come and go."""
         for seed, given in enumerate(({}, {"assignors": ["cooperative-sticky"]}, {"protocol": "consumer"})):
@@ -89,6 +91,7 @@ class GroupFeedTests(Simulated):
                 self.assertEqual(by_key, sorted((p, key, at) for p in range(3) for at, key in enumerate(keys)), given)
             self.assertEqual((set(self.server.offsets.values()), self.world.log), ({200}, []))
 
+    @in_tier("gate")
     def test_a_key_that_hangs(self):
         """If this failed, one slow record would stop its partition early, be committed unfinished,
         or have the others repeated."""
@@ -193,6 +196,7 @@ class QueueFeedTests(Simulated):
                 held.add(sum(share.out for share in self.server.shares.values()))
             self.assertEqual((max(held), len(self.finished), self.unsettled()), (concurrency, 30, 0))
 
+    @in_tier("gate")
     def test_a_long_job(self):
         """If this failed, a long job would run again, or the jobs behind it would stay unacknowledged until its end."""
         self.begin(SharingLeaders, 3, [None] * 20, max_poll_interval=5.0)
@@ -214,6 +218,7 @@ class QueueFeedTests(Simulated):
         self.world.run(10.0)
         self.assertEqual((len(self.started), self.unsettled()), (1, 0))
 
+    @in_tier("gate")
     def test_a_stop(self):
         """If this failed, a stop would leave finished jobs unacknowledged,
         or use up a delivery of jobs that it did not start."""

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker
 
-TIER = "quick"
+TIER = "gate"
 
 FORK = """
 import os, sys
@@ -48,7 +48,7 @@ client.publish_later("ends", "k", "v")
 
 
 class LifetimeCase(SynchronousTestCase):
-    """The fixture of `LifetimeTests`, here and in the long suite."""
+    """The fixture of `LifetimeTests`, here and in `test_program_ends`."""
 
     def setUp(self) -> None:
         self.broker = self.enterContext(Broker(group_initial_delay=0.0))

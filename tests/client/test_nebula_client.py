@@ -66,7 +66,7 @@ class PublishTests(SynchronousTestCase):
 
 
 class ConsumeCase(SynchronousTestCase):
-    """The fixture of `ConsumeTests`, here and in the long suite."""
+    """The fixture of `ConsumeTests`, here and in `test_real_nodes`."""
 
     def filled(self, nebula: NebulaClient, count: int, value: bytes = b"x") -> str:
         topic = fresh("read")

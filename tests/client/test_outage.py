@@ -14,6 +14,7 @@ from tests.client.coordinator import Coordinator
 from tests.client.test_consumer import consumer, drain, filled
 from tests.client.test_group import member, take, world_of
 from tests.client.world import World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -30,6 +31,7 @@ def stop(world: World) -> None:
 class OutageTests(SynchronousTestCase):
     """Nobody answers for a while."""
 
+    @in_tier("gate")
     def test_reading_goes_on(self) -> None:
         """Broken: a program that reads without an end would die in an outage, or fill its log."""
         world = filled()
@@ -46,6 +48,7 @@ class OutageTests(SynchronousTestCase):
         self.assertEqual([record.value for record in world.result(waiting)], [b"after"])
         self.assertRegex(world.log[1], r"^resumed reading stars after 60\d s$")
 
+    @in_tier("gate")
     def test_group_goes_on(self) -> None:
         """Broken: a worker in a group would die in an outage, or not read again what it had not committed."""
         world, _server = world_of(partitions=1, heartbeat_interval=3.0)

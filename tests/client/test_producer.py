@@ -14,6 +14,7 @@ from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -275,10 +276,15 @@ class TroubleTests(SynchronousTestCase):
                 self.assertEqual(order, sorted(order), f"seed {seed}: records of one key changed places")
         self.assertEqual((world.core.producer.held, world.bugs), (0, []))
 
+    @in_tier("gate")
     def test_never_doubled_never_reordered(self) -> None:
         """If this failed, a retry would store a record twice, or after a later one of its key."""
         for seed in range(12):
             self.lossy(seed)
+
+    def test_one_lossy_network(self) -> None:
+        """If this failed, a retry would double or reorder records. The gate tries more seeds."""
+        self.lossy(0)
 
     def test_leader_dies(self) -> None:
         """If this failed, publishing would not go on at another node."""

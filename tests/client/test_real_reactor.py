@@ -26,6 +26,7 @@ from nebula.errors import (
 from nebula.testing.processes import ProcessCluster
 from tests.client.server import Server, certificate
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -56,6 +57,7 @@ class DeferredTests(DeferredCase):
         reader = await client.consume(topic, until_end=True)
         self.assertEqual({record.value async for record in reader}, {str(n).encode() for n in range(300)})
 
+    @in_tier("gate")
     async def test_groups(self) -> None:
         """If this failed, a group could not be read in, looked at, set back or deleted."""
         client, topic, group = self.client(), fresh("deferred"), fresh("group")

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker
 
-TIER = "quick"
+TIER = "gate"
 
 
 class RedeliveredTests(SynchronousTestCase):

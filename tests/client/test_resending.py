@@ -12,8 +12,9 @@ from nebula.errors import ClientError, InvalidArgument, NoSuchTopic, NotAuthoris
 from nebula.records.letters import TopicRule, WriterAccess, access_of_writers
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
+from tests.support.tiers import in_tier
 
-TIER = "quick"
+TIER = "gate"
 
 
 def values(client, topic):
@@ -134,6 +135,7 @@ class PermissionTests(ResendCase):
         )
 
 
+@in_tier("quick")
 class WriterTests(SynchronousTestCase):
     def test_wildcards_denials_and_hosts(self):
         """If this failed, a writer that only a wildcard names, or that the target denies,

@@ -32,6 +32,7 @@ from typing_extensions import TypeAliasType
 from nebula.client.core.building import encoded
 from nebula.client.serialization.instances import check_target
 from tests.client.test_serialization import Codec, Status, record_of
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -158,6 +159,7 @@ class RoundTrips:
         self.check("JSON")
 
 
+@in_tier("gate")
 class DataclassTests(RoundTrips, SynchronousTestCase):
     """Dataclasses."""
 

@@ -1,4 +1,4 @@
-"""Schemas in the client, against a real registry: Confluent's serializers read what it writes, and the reverse."""
+"""pydantic's models and registered schemas. Confluent's serializers read what the client writes, and the reverse."""
 
 from __future__ import annotations
 
@@ -7,15 +7,11 @@ import json
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from importlib import import_module
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NewType
 from uuid import uuid4
 
-from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, header_schema_id_serializer
-from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
-from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
-from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
-from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from pydantic import (
     AfterValidator,
@@ -42,12 +38,12 @@ from nebula.client import Message, aio, deferred
 from nebula.client.core.building import encoded
 from nebula.errors import InvalidArgument, InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.testing import Broker
+from tests.client.memory_registry import client_with_registry
 from tests.client.test_round_trips import RoundTrips
 from tests.client.test_serialization import AVRO, ORDER, PROTO, Codec, Order, Status, record_of
+from tests.support.tiers import in_tier
 
-TIER = "full"
-
-CONTEXT = SerializationContext("orders", MessageField.VALUE)
+TIER = "quick"
 
 
 class Payment(BaseModel):
@@ -118,6 +114,7 @@ def generated() -> tuple[Any, Any]:
     return bill, money
 
 
+@in_tier("full")
 class ModelTests(RoundTrips, SynchronousTestCase):
     """pydantic's models."""
 
@@ -126,6 +123,7 @@ class ModelTests(RoundTrips, SynchronousTestCase):
     def make_class(self, name, fields):
         return create_model(name, __config__=self.config, **{key: (hint, ...) for key, hint in fields.items()})
 
+    @in_tier("quick")
     def test_types_of_pydantic(self) -> None:
         """If this failed, a URL or path would be refused, a secret would be stored as asterisks,
         or a number would be rounded."""
@@ -174,65 +172,20 @@ class OwnOutputTests(SynchronousTestCase):
             self.assertNotRegex(path.read_text(), r'__pydantic_|__json_encoder__|"_type"', path)
 
 
+@in_tier("full")
 class StrictModelTests(ModelTests):
     """Models that convert nothing and allow no other fields."""
 
     config = ConfigDict(strict=True, extra="forbid")
 
+    @in_tier("quick")
     def test_still_strict(self) -> None:
         """If this failed, reading a record would turn a strict model's checks off."""
         self.assertRaises(ValueError, record_of(b'{"f": "1"}').json, self.make_class("M", {"f": int}))
 
 
-class RegistryTests(TestCase):
-    """Each test has an empty registry."""
-
-    def setUp(self) -> None:
-        self.broker = self.enterContext(Broker())
-        self.client = self.broker.client(registry_url=self.broker.registry_url, timeout=120, request_timeout=120)
-        self.theirs = self.enterContext(SchemaRegistryClient({"url": self.broker.registry_url, "timeout": 120}))
-
-    def test_avro(self) -> None:
-        """If this failed, Avro records could not pass between this client and confluent-kafka."""
-        encode = self.client.serializer("orders-value", AVRO)
-        self.client.publish("orders", "k", encode(ORDER))
-        (record,) = self.client.consume("orders", until_end=True)
-        self.assertEqual(self.client.decode(record, Order), ORDER)
-        plain = AvroDeserializer(self.theirs)(record.value, CONTEXT)
-        self.assertEqual(
-            (plain["total"], plain["at"], plain["id"], plain["day"]), (ORDER.total, ORDER.at, ORDER.id, ORDER.day)
-        )
-        self.assertEqual(AvroSerializer(self.theirs, json.dumps(AVRO))(plain, CONTEXT), record.value)
-
-    def test_the_id_in_a_header(self) -> None:
-        """If this failed, records of serializers that name their schema by a GUID in a header could not be read."""
-        context = SerializationContext("orders", MessageField.KEY, [])
-        key = AvroSerializer(self.theirs, '"long"', conf={"schema.id.serializer": header_schema_id_serializer})(
-            7, context
-        )
-        self.assertEqual(self.client.decode(Message("orders", 0, 0, 0, key, None, tuple(context.headers)), key=True), 7)
-
-    def test_json_schema(self) -> None:
-        """If this failed, JSON Schema records could not pass between this client and confluent-kafka."""
-        data = self.client.serializer("orders-value", Payment)(PAYMENT)
-        plain = JSONDeserializer(None, schema_registry_client=self.theirs)(data, CONTEXT)
-        self.assertEqual(plain, {"paidAt": "2026-01-02T03:00:00Z", "netTotal": "10.10", "orderStatus": "paid"})
-        schema = self.theirs.get_latest_version("orders-value").schema.schema_str
-        self.assertEqual(
-            self.client.decode(record_of(JSONSerializer(schema, self.theirs)(plain, CONTEXT)), Payment), PAYMENT
-        )
-
-    def test_a_model_gains_a_field(self) -> None:
-        """If this failed, a service's second release could not start,
-        or a subject with an open schema would refuse its model."""
-        client, first = self.broker.client(), create_model("Order", id=(int, ...))
-        second = create_model("Order", id=(int, ...), note=(str | None, None))
-        old_id = client.serializer("new", first).schema_id
-        self.assertEqual(client.decode(record_of(client.serializer("new", second)(second(id=1))), first), first(id=1))
-        self.assertEqual(client.serializer("new", first, register=False).schema_id, old_id)
-        open_id = client.serializer("open", first.model_json_schema(mode="serialization")).schema_id
-        self.assertEqual(client.serializer("open", first).schema_id, open_id)
-        self.assertNotEqual(client.serializer("open", create_model("Renamed", id=(int, ...))).schema_id, open_id)
+class SchemaCases:
+    """The tests that need only a `client` with an empty registry."""
 
     def test_a_model_with_other_fields(self) -> None:
         """If this failed, a program of 0.3.0 that writes a subclass or a larger dict would fail,
@@ -346,16 +299,6 @@ class RegistryTests(TestCase):
         self.assertIn("total", refusal)
         self.assertNotIn("note", refusal)
 
-    def test_a_renamed_class_gains_a_field(self) -> None:
-        """If this failed, the name of a nested class would decide whether it can gain a field,
-        or Confluent could not read it."""
-        first = create_model("Order", to=(create_model("Place", city=(str, ...)) | None, None))
-        second = create_model("Order", to=(create_model("Address", city=(str, ...), zip=(str, "")) | None, None))
-        self.client.serializer("orders-value", first)
-        value = {"to": {"city": "Oslo", "zip": "0150"}}
-        data = self.client.serializer("orders-value", second)(second(**value))
-        self.assertEqual(JSONDeserializer(None, schema_registry_client=self.theirs)(data, CONTEXT), value)
-
     def test_aliases_for_one_direction(self) -> None:
         """If this failed, a field would silently be read as its default, because it is written under another name."""
 
@@ -431,23 +374,6 @@ class RegistryTests(TestCase):
         self.assertEqual(self.client.decode(record_of(old({"sum": 5})), reader=new), {"cents": 5})
         self.assertRaises(InvalidArgument, self.client.decode, record_of(old({"sum": 5})), reader="R")
 
-    def test_protobuf(self) -> None:
-        """If this failed, generated messages, dicts or imported files would not pass between this client and
-        confluent-kafka."""
-        bill, money = generated()
-        message = bill(total=money(cents=1 << 60))
-        ours = self.client.serializer("orders-value", bill)(message)
-        theirs = ProtobufSerializer(bill, self.theirs)(message, CONTEXT)
-        self.assertEqual(ours, theirs)
-        self.assertEqual(self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), theirs)
-        self.assertEqual(ProtobufDeserializer(bill)(ours, CONTEXT), message)
-        self.assertEqual(self.client.decode(record_of(theirs), bill), message)
-        self.assertEqual(self.client.decode(record_of(theirs), money | bill), message)
-        self.assertEqual(self.client.decode(record_of(theirs)), {"total": {"cents": 1 << 60}})
-        self.assertIn(
-            "it is a shop.Bill", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(theirs), money))
-        )
-
     def test_pydantic_aliases(self) -> None:
         """If this failed, a model with aliases could not be read back,
         or the stored names of one that could would change."""
@@ -482,6 +408,101 @@ class RegistryTests(TestCase):
                 for data in (encoded(model, "value"), self.client.serializer(f"within-{number}-{at}", outer)(model)):
                     self.assertEqual(self.client.decode(record_of(data), outer), model, data)
 
+
+class MemoryRegistryTests(SchemaCases, SynchronousTestCase):
+    def setUp(self) -> None:
+        self.client = client_with_registry()
+
+
+@in_tier("full")
+class RegistryTests(SchemaCases, TestCase):
+    """Each test has an empty registry."""
+
+    def setUp(self) -> None:
+        self.confluent = import_module("tests.client.confluent_serializers")  # the quick tier lacks the package
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client(registry_url=self.broker.registry_url, timeout=120, request_timeout=120)
+        self.theirs = self.enterContext(
+            self.confluent.SchemaRegistryClient({"url": self.broker.registry_url, "timeout": 120})
+        )
+
+    def test_avro(self) -> None:
+        """If this failed, Avro records could not pass between this client and confluent-kafka."""
+        encode = self.client.serializer("orders-value", AVRO)
+        self.client.publish("orders", "k", encode(ORDER))
+        (record,) = self.client.consume("orders", until_end=True)
+        self.assertEqual(self.client.decode(record, Order), ORDER)
+        plain = self.confluent.AvroDeserializer(self.theirs)(record.value, self.confluent.CONTEXT)
+        self.assertEqual(
+            (plain["total"], plain["at"], plain["id"], plain["day"]), (ORDER.total, ORDER.at, ORDER.id, ORDER.day)
+        )
+        self.assertEqual(
+            self.confluent.AvroSerializer(self.theirs, json.dumps(AVRO))(plain, self.confluent.CONTEXT), record.value
+        )
+
+    def test_the_id_in_a_header(self) -> None:
+        """If this failed, records of serializers that name their schema by a GUID in a header could not be read."""
+        context = self.confluent.SerializationContext("orders", self.confluent.MessageField.KEY, [])
+        key = self.confluent.AvroSerializer(
+            self.theirs, '"long"', conf={"schema.id.serializer": self.confluent.header_schema_id_serializer}
+        )(7, context)
+        self.assertEqual(self.client.decode(Message("orders", 0, 0, 0, key, None, tuple(context.headers)), key=True), 7)
+
+    def test_json_schema(self) -> None:
+        """If this failed, JSON Schema records could not pass between this client and confluent-kafka."""
+        data = self.client.serializer("orders-value", Payment)(PAYMENT)
+        plain = self.confluent.JSONDeserializer(None, schema_registry_client=self.theirs)(data, self.confluent.CONTEXT)
+        self.assertEqual(plain, {"paidAt": "2026-01-02T03:00:00Z", "netTotal": "10.10", "orderStatus": "paid"})
+        schema = self.theirs.get_latest_version("orders-value").schema.schema_str
+        self.assertEqual(
+            self.client.decode(
+                record_of(self.confluent.JSONSerializer(schema, self.theirs)(plain, self.confluent.CONTEXT)), Payment
+            ),
+            PAYMENT,
+        )
+
+    def test_a_model_gains_a_field(self) -> None:
+        """If this failed, a service's second release could not start,
+        or a subject with an open schema would refuse its model."""
+        client, first = self.broker.client(), create_model("Order", id=(int, ...))
+        second = create_model("Order", id=(int, ...), note=(str | None, None))
+        old_id = client.serializer("new", first).schema_id
+        self.assertEqual(client.decode(record_of(client.serializer("new", second)(second(id=1))), first), first(id=1))
+        self.assertEqual(client.serializer("new", first, register=False).schema_id, old_id)
+        open_id = client.serializer("open", first.model_json_schema(mode="serialization")).schema_id
+        self.assertEqual(client.serializer("open", first).schema_id, open_id)
+        self.assertNotEqual(client.serializer("open", create_model("Renamed", id=(int, ...))).schema_id, open_id)
+
+    def test_a_renamed_class_gains_a_field(self) -> None:
+        """If this failed, the name of a nested class would decide whether it can gain a field,
+        or Confluent could not read it."""
+        first = create_model("Order", to=(create_model("Place", city=(str, ...)) | None, None))
+        second = create_model("Order", to=(create_model("Address", city=(str, ...), zip=(str, "")) | None, None))
+        self.client.serializer("orders-value", first)
+        value = {"to": {"city": "Oslo", "zip": "0150"}}
+        data = self.client.serializer("orders-value", second)(second(**value))
+        self.assertEqual(
+            self.confluent.JSONDeserializer(None, schema_registry_client=self.theirs)(data, self.confluent.CONTEXT),
+            value,
+        )
+
+    def test_protobuf(self) -> None:
+        """If this failed, generated messages, dicts or imported files would not pass between this client and
+        confluent-kafka."""
+        bill, money = generated()
+        message = bill(total=money(cents=1 << 60))
+        ours = self.client.serializer("orders-value", bill)(message)
+        theirs = self.confluent.ProtobufSerializer(bill, self.theirs)(message, self.confluent.CONTEXT)
+        self.assertEqual(ours, theirs)
+        self.assertEqual(self.client.serializer("orders-value", message="Bill")({"total": {"cents": 1 << 60}}), theirs)
+        self.assertEqual(self.confluent.ProtobufDeserializer(bill)(ours, self.confluent.CONTEXT), message)
+        self.assertEqual(self.client.decode(record_of(theirs), bill), message)
+        self.assertEqual(self.client.decode(record_of(theirs), money | bill), message)
+        self.assertEqual(self.client.decode(record_of(theirs)), {"total": {"cents": 1 << 60}})
+        self.assertIn(
+            "it is a shop.Bill", str(self.assertRaises(UndecodableRecord, self.client.decode, record_of(theirs), money))
+        )
+
     def test_references(self) -> None:
         """If this failed, a schema that refers to another subject could not be used."""
         for kind, name, part, whole in (
@@ -498,7 +519,7 @@ class RegistryTests(TestCase):
                 {"properties": {"total": {"$ref": "money.json"}}},
             ),
         ):
-            self.theirs.register_schema(name, Schema(json.dumps(part), kind.upper()))
+            self.theirs.register_schema(name, self.confluent.Schema(json.dumps(part), kind.upper()))
             encode = self.client.serializer(kind, whole, references=[{"name": name, "subject": name, "version": 1}])
             self.assertEqual(self.client.decode(record_of(encode({"total": {"cents": 5}}))), {"total": {"cents": 5}})
             self.assertIn("value.total.cents", str(self.assertRaises(InvalidRecord, encode, {"total": {"cents": "5"}})))

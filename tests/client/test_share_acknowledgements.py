@@ -117,3 +117,10 @@ class AcknowledgementTests(QueueCase):
         )
         self.fails(NotAuthorised, self.records.poll())
         self.assertTrue(self.sent(apis.SHARE_FETCH)[0]["read_committed"])
+
+    def test_where_a_new_group_begins(self):
+        """If this failed, a new queue would skip its backlog, or get one that the program has declined."""
+        self.result(self.client.consume("stars", offset="latest", group="late", protocol="share"))
+        self.world.run(0.1)
+        found = {body["group_id"]: body.get("from_start", False) for body in self.sent(apis.SHARE_HEARTBEAT)}
+        self.assertEqual(found, {"g": True, "late": False})

@@ -17,6 +17,7 @@ from nebula.records.record import build_batch
 from tests.client import sharing_leaders
 from tests.client.sharing_leaders import SharingLeaders
 from tests.client.world import World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -301,6 +302,7 @@ class ShareGroupTests(SynchronousTestCase):
             self.world.run(0.5)
         self.assertEqual((len(done), deaths), (29, 5))
 
+    @in_tier("gate")
     def test_given_back_for_later(self) -> None:
         """If this failed, a job would come back too early or not at all, would hold up the others,
         or would not say how often it came."""

@@ -24,6 +24,7 @@ from nebula.errors import (
     TLSExpected,
 )
 from tests.client.server import Server, certificate
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -56,6 +57,7 @@ class SocketTests(SynchronousTestCase):
         values = [record.value for record in client.consume("stars", 1, until_end=True)]
         self.assertEqual((values[0], len(values)), (large, 12))
 
+    @in_tier("gate")
     def test_refused(self) -> None:
         """If this failed, the error would not say that nobody listens on the port."""
         server = self.serve()

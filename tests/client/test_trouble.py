@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.client.core.apis import PRODUCE
 from tests.client.world import FakeLink, World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -101,8 +102,14 @@ class TroubleTests(SynchronousTestCase):
                 self.assertEqual(stored, [], f"seed {seed}: record {n} is stored, told was {promise.error}")
         self.assertEqual((world.core.producer.held, world.bugs), (0, []), f"seed {seed}")
 
+    @in_tier("gate")
     def test_what_was_told_is_true(self) -> None:
         """If this failed, a record would be lost, doubled or moved,
         or be stored although its caller got an error that denies it."""
         for seed in range(20):
+            self.check(seed)
+
+    def test_results_of_a_few_seeds(self) -> None:
+        """If this failed, a record's result would not match the log. The gate tries more seeds."""
+        for seed in range(6):
             self.check(seed)

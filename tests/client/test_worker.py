@@ -28,8 +28,9 @@ from nebula.client.core.building import counted_deliveries
 from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TransactionMisuse
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got, program
+from tests.support.tiers import in_tier
 
-TIER = "quick"
+TIER = "gate"
 
 SETTINGS = {"heartbeat_interval": 0.1, "fetch_max_wait": 0.05}
 
@@ -157,6 +158,7 @@ class Workers(WithBroker):
             await self.work(handle, errors=ValueError, concurrency=2)
         self.assertEqual((seen, self.lag(), self.letters()), ([0, 1], 2, []))
 
+    @in_tier("quick")
     @program
     async def test_returned_futures(self):
         """If this failed, a record would be committed although the work that its handler returns has failed."""
@@ -294,6 +296,7 @@ class AsyncioTests(Cancellable, SynchronousTestCase):
     make = aio.Client
     spawn = staticmethod(asyncio.create_task)
 
+    @in_tier("quick")
     @program
     async def test_a_cancelled_task_uses_no_attempt(self):
         """If this failed, the end of the event loop, which cancels all tasks, would count against the running jobs."""
@@ -346,6 +349,7 @@ class TwistedTests(Cancellable, TestCase):
 class MistakeTests(WithBroker, SynchronousTestCase):
     """What a worker does about its program's mistakes, and about signals."""
 
+    @in_tier("quick")
     def test_mistakes(self):
         """If this failed, a slip would make a dead letter of every record,
         or commit records that were never handled."""
@@ -409,6 +413,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         for at, said in ((60, "before September 2001.*timedelta"), (1.8e12, "milliseconds"), (float("nan"), "1970")):
             self.assertRaisesRegex(InvalidArgument, said, self.other.publish, "in", "k", "v", at=at)
 
+    @in_tier("quick")
     def test_a_forgotten_class_and_wrong_topics(self):
         """If this failed, one mistake would dead-letter every record, stop the worker at its first failure,
         or leave it idle in silence."""
@@ -426,6 +431,7 @@ class MistakeTests(WithBroker, SynchronousTestCase):
             )
         self.assertIn("'mistyped' does not exist", logs.output[0])
 
+    @in_tier("quick")
     def test_the_largest_record_and_a_cancelled_subtask(self):
         """If this failed, a record near the size limit could not be dead-lettered,
         or a handler's CancelledError would end the worker."""

@@ -237,9 +237,40 @@ class StopTests(GroupCase):
             self.assertEqual(([record.offset for record in seen], self.outcome()), (expected, (3, 0)))
 
 
+class RebalanceTests(GroupCase):
+    def test_partition_moves_after_its_running_handler(self):
+        """If this failed, two workers would handle one key at once, or the second would repeat a finished record."""
+        for server, options in (
+            (Coordinator, {}),
+            (Coordinator, {"assignors": ["cooperative-sticky"]}),
+            (AssigningCoordinator, {"protocol": "consumer"}),
+        ):
+            self.begin(server, partitions=2, heartbeat_interval=0.3)
+            self.append(b"0", b"1", b"2", key=b"k", partition=1)
+            first, second = ManualHandler(), ManualHandler()
+            for handler in (first, second):
+                self.work(
+                    lambda record, h=handler: record.partition and h(record), timeout=None, concurrency=2, **options
+                )
+            self.world.run(1.5)
+            self.assertEqual((first.started, second.started), ([0], []))
+            first.finish(0)
+            self.world.run(1.5)
+            self.assertEqual((first.started, second.started), ([0], [1]))
+
+
 class BlockTests(GroupCase):
-    async def fail_in_block(self, error):
-        records = await self.client.consume("stars")
+    def test_own_letter_is_not_set_aside_again_under_a_pattern(self):
+        """If this failed, letters would multiply, or a failed record would be dropped without one."""
+        for topic, group, letters in (("^stars-.*", "g", 0), ("^stars-.*", "other", 1), ("stars-dead", "g", 1)):
+            self.begin(AssigningCoordinator)
+            self.world.topic("stars-dead-dead")
+            self.append(b"", topic="stars-dead", headers=[("dead.topic", b"stars"), ("dead.group", b"g")])
+            self.result(self.fail_in_block(KeyError(), topic, group=group, protocol="consumer"))
+            self.assertEqual(len(self.values("stars-dead-dead")), letters)
+
+    async def fail_in_block(self, error, topic="stars", **options):
+        records = await self.client.consume(topic, **options)
         async with self.client.dead_letters((await records.poll())[0]):
             raise error
 

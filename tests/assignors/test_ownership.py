@@ -1,0 +1,58 @@
+"""Which claims on partitions count, and that the uniform assignor gives each partition to one member."""
+
+from itertools import product
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.assignors.protocol import (
+    TopicSubscription,
+    decode_subscription,
+    encode_assignment,
+    encode_subscription,
+    has_user_data,
+)
+from nebula.assignors.strategies import owners, uniform_assign
+from nebula.model import TopicPartition
+
+TIER = "quick"
+
+PARTITIONS = [TopicPartition("t", number) for number in range(5)]
+
+
+class OwnershipTests(SynchronousTestCase):
+    def test_valid_claims(self):
+        """If this failed, a member would keep a partition that is gone, unsubscribed or another member's."""
+        first = PARTITIONS[0]
+        for topic, generation, expected in (("t", 4, ["a"]), ("t", 5, []), ("t", 6, ["b"]), ("other", 6, ["a"])):
+            members = {
+                "a": TopicSubscription(["t"], PARTITIONS, 5),
+                "b": TopicSubscription([topic], [first], generation),
+            }
+            self.assertEqual(list(owners({"t": 1}, members).values()), expected)
+
+    def test_uniform_is_complete_even_and_moves_least(self):
+        """If this failed, a partition would have no reader or two, or would move without need."""
+        for before in product("abc", repeat=4):
+            owned = {name: [tp for tp, who in zip(PARTITIONS, before, strict=False) if who == name] for name in "abc"}
+            found = uniform_assign({"t": 5}, {name: TopicSubscription(["t"], owned[name]) for name in owned})
+            self.assertCountEqual([tp for each in found.values() for tp in each], PARTITIONS)
+            self.assertCountEqual(map(len, found.values()), [1, 2, 2])
+            for name, old in owned.items():
+                self.assertEqual(len({*old} & {*found[name]}), min(2, len(old)))
+
+    def test_uniform_respects_subscriptions(self):
+        """If this failed, a member would get a topic that it does not read."""
+        found = uniform_assign({"t": 5, "u": 1}, {name: TopicSubscription([name], []) for name in "tu"})
+        self.assertEqual(found, {"t": PARTITIONS, "u": [("u", 0)]})
+
+    def test_claims_of_older_clients(self):
+        """If this failed, an older client's partitions would go to a second member while it reads them."""
+        given = TopicSubscription(["t"], PARTITIONS, 7)
+        for assignor, version in (("sticky", 0), ("cooperative-sticky", 1), ("range", 2)):
+            data = version.to_bytes(2) + encode_subscription(given, assignor)[2:]
+            self.assertEqual(decode_subscription(data, assignor), given)
+
+    def test_user_data(self):
+        """If this failed, a group with its own assignor would be converted, and lose that assignor's data."""
+        plain = encode_assignment(PARTITIONS)
+        self.assertEqual(list(map(has_user_data, (plain, plain[:-4] + b"\0\0\0\1x", b""))), [False, True, False])

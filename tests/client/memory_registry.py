@@ -1,0 +1,43 @@
+"""A schema registry without HTTP. It checks backward compatibility with the server's own code."""
+
+from collections import defaultdict
+
+from nebula.client import NebulaClient, Settings
+from nebula.client.serialization.registry import RegistryClient, parse
+from nebula.errors import SchemaRefused
+
+NOT_FOUND, INCOMPATIBLE = 40403, 409
+
+
+class MemoryRegistry(RegistryClient):
+    def __init__(self):
+        super().__init__(Settings())
+        self.schemas, self.subjects = [], defaultdict(list)
+
+    def request(self, method, path, body, deadline):
+        match path.partition("?")[0].split("/"):
+            case "schemas", "ids", number:
+                found = [each for each in self.schemas if each["id"] == int(number)]
+            case "subjects", subject, "versions", version:
+                found = [each for each in self.subjects[subject] if version in ("latest", str(each["version"]))]
+            case "subjects", subject, *registers:
+                found = [each for each in self.subjects[subject] if each["schema"] == body["schema"]]
+                if registers and not found:
+                    return self._add(self.subjects[subject], body)
+        if not found:
+            raise SchemaRefused(registry_code=NOT_FOUND)
+        return found[-1]
+
+    def _add(self, versions, body):
+        if versions and parse(self.text_of(body, 0)).cannot_read(parse(self.text_of(versions[-1], 0))):
+            raise SchemaRefused(registry_code=INCOMPATIBLE)
+        versions.append(body | {"id": len(self.schemas) + 1, "version": len(versions) + 1})
+        self.schemas.append(versions[-1])
+        return versions[-1]
+
+
+def client_with_registry():
+    """A client for `serializer` and `decode`, which open no connection."""
+    client = NebulaClient()
+    client._registry = MemoryRegistry()
+    return client

@@ -1,0 +1,120 @@
+"""What the blocking client does with pending records at exit, at a signal and after a fork, without a process."""
+
+import signal
+from types import SimpleNamespace
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import Settings, session
+from nebula.client.core import apis
+from nebula.client.core.client import Consume
+from nebula.client.core.feed import FeedOptions
+from nebula.client.core.network import Address
+from nebula.errors import MadeBeforeFork, NotAuthorised, TransactionMisuse
+from nebula.wire import errors
+from tests.client.coordinator import Coordinator
+from tests.client.scripted import SILENCE, ScriptedWorld, produced
+
+TIER = "quick"
+
+
+class SimulatedThread(ScriptedWorld):
+    """In place of the I/O thread: each submitted call is followed by five simulated seconds."""
+
+    started, is_running = True, False
+
+    def __init__(self, _tls, on_start):
+        super().__init__(1)
+        self.topic("stars")
+        on_start()
+
+    def submit(self, call, *args):
+        self.loop.soon(call, *args)
+        if not self.is_running:
+            self.is_running = True
+            self.run(5)
+            self.is_running = False
+        return True
+
+    def stop(self):
+        pass
+
+    def leave_to_parent(self):
+        return []
+
+
+class ExitTests(SynchronousTestCase):
+    def setUp(self):
+        self.ends = []
+        process = SimpleNamespace(getpid=lambda: 7, kill=lambda _pid, n: self.ends.append(n), _exit=self.ends.append)
+        for name, value in (
+            ("IOThread", SimulatedThread),
+            ("os", process),
+            ("signal", SimpleNamespace(signal=lambda _number, _handler: None, SIG_DFL=None)),
+            ("_open", {}),
+            ("_handlers_installed", True),
+            ("_signalled_process", 0),
+        ):
+            self.patch(session, name, value)
+
+    def start(self, *responses, **settings):
+        """Publish a record, whose future is returned."""
+        self.session = session.ClientSession([Address("node", 9001)], Settings(delivery_timeout=3, **settings), None)
+        self.world, self.core = self.session.thread, self.session.core
+        self.world.scripts[apis.PRODUCE] += responses
+        target = self.session.target("stars")
+        self.core.publisher.publish("stars", self.core.producer.prepared(None, "v"), target)
+        return target.future
+
+    def test_records_are_sent_before_the_end(self):
+        """If this failed, a program's last records would be lost, or SIGTERM would give the exit status 0."""
+        for end in (session._end, lambda: self.session.close(None), lambda: session._stopped(signal.SIGTERM, None)):
+            future = self.start()
+            with self.assertNoLogs("nebula.client"):
+                end()
+            self.assertEqual((future.result(0)["offset"], self.core.cluster.closed), (0, True))
+        self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])
+
+    def test_lost_records_are_logged(self):
+        """If this failed, a program that ignores its futures would lose records in silence."""
+        for response, text in (
+            (produced(errors.TOPIC_AUTHORIZATION_FAILED), "1 record not stored"),
+            (SILENCE, "exited before the acknowledgement of 1 record"),
+        ):
+            future = self.start(response)
+            with self.assertLogs("nebula.client", "ERROR") as logs:
+                session._end()
+                del future
+            self.assertIn(text, logs.output[0])
+
+    def test_transaction_reports_its_own_records(self):
+        """If this failed, a record outside any transaction would be lost in silence, or others reported twice."""
+        self.start(transactional_id="t").cancel()
+        with self.assertLogs("nebula.client", "ERROR") as logs:
+            self.session.unheard(NotAuthorised())
+            self.session.unheard(TransactionMisuse())
+        self.assertEqual(["TransactionMisuse" in line for line in logs.output], [True])
+
+    def test_first_signal_only_stops_workers(self):
+        """If this failed, SIGTERM would interrupt handlers, or the program would never end."""
+        self.start()
+        Coordinator(self.world)
+        feed = self.world.call(self.core.feed(["stars"], 200, Consume(group="g"), FeedOptions(1, None, 1, 1)))
+        threads = []
+
+        def thread(target, **_options):
+            return SimpleNamespace(start=lambda: threads.append(target))
+
+        self.patch(session, "threading", SimpleNamespace(Thread=thread))
+        self.patch(session, "STOPPED_S", 0)
+        session._stopped(signal.SIGTERM, None)
+        self.assertEqual((feed.over, self.core.cluster.closed, self.ends), (True, False, []))
+        threads[0]()
+        self.assertEqual(self.ends, [signal.SIGTERM])
+
+    def test_child_leaves_pending_records_to_its_parent(self):
+        """If this failed, a fork would store a record twice, or the child would wait for it for ever."""
+        future = self.start()
+        self.session.leave_to_parent(between_turns=True)
+        self.assertIsInstance(future.exception(0), MadeBeforeFork)
+        self.assertIsNot(self.session.live.core, self.core)
