@@ -15,6 +15,7 @@ from nebula.gossip.messages import QUESTION_SIZE, Datagram, DatagramKind, decode
 from nebula.model import DecodeError
 from nebula.ports import HostPort
 from tests.support.strategies import CHARACTERS
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -62,6 +63,7 @@ def acquaint(node: GossipCluster, address: HostPort, name: str) -> Datagram:
 class Codec(SynchronousTestCase):
     """Datagrams as bytes."""
 
+    @in_tier("gate")
     @given(messages)
     def test_round_trip(self, message: Datagram) -> None:
         """Broken: a message is not what it was after the wire."""

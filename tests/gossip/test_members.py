@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.gossip import GossipSettings
 from tests.gossip.world import World, alive, all_alive, all_say, statuses
+from tests.support.tiers import in_tier
 
 TIER = "full"
 
@@ -27,6 +28,7 @@ class Meeting(SynchronousTestCase):
         nodes.append(world.start("n9", 9, [77, 78, 3]))
         world.run_until(all_alive(nodes, 4), 3.0)
 
+    @in_tier("quick")
     def test_unspecified_host(self) -> None:
         """Broken: a node that listens on all interfaces is announced to others as 0.0.0.0,
         where they find themselves."""
@@ -78,6 +80,7 @@ class Death(SynchronousTestCase):
         world.run(60.0)
         self.assertEqual(world.events, before)
 
+    @in_tier("quick")
     def test_broken_path_is_probed_around(self) -> None:
         """Broken: two members suspect each other because only the path between them is broken."""
         world = World()
@@ -87,6 +90,7 @@ class Death(SynchronousTestCase):
         world.run(30.0)
         self.assertEqual(world.events, before)
 
+    @in_tier("quick")
     def test_paused_process_blames_nobody(self) -> None:
         """Broken: after SIGSTOP or a long stall a node believes that everybody is dead,
         and says so to all (scenario 53)."""
@@ -130,6 +134,7 @@ class Death(SynchronousTestCase):
         world.run(640.0)
         self.assertTrue(all("n4" not in n.members() for n in nodes[:3]))
 
+    @in_tier("quick")
     def test_clock_set_back(self) -> None:
         """Broken: a clock that jumps stops all probing until it has caught up, or expires everything at once."""
         world = World()
@@ -145,6 +150,7 @@ class Death(SynchronousTestCase):
 class Return(SynchronousTestCase):
     """The same name again, leaving, and what members say of themselves."""
 
+    @in_tier("quick")
     def test_restart_at_a_new_address(self) -> None:
         """Broken: a node restarted elsewhere is looked for at its old address."""
         world = World()
@@ -178,6 +184,7 @@ class Return(SynchronousTestCase):
         world.start("n3", 34, [2])
         self.assertLess(world.run_until(all_say(nodes[:2], "n3", "alive"), 3.0), 2.0)
 
+    @in_tier("quick")
     def test_restart_with_a_clock_gone_back(self) -> None:
         """Broken: a node whose wall clock went back cannot return: its number is below what is believed."""
         world = World()
@@ -198,6 +205,7 @@ class Return(SynchronousTestCase):
         self.assertNotIn(("n5", "dead"), world.events["n1"])
         self.assertEqual(nodes[4].outgoing(), [])
 
+    @in_tier("quick")
     def test_return_after_leave(self) -> None:
         """Broken: a node that said good-bye cannot come back."""
         world = World()
@@ -208,6 +216,7 @@ class Return(SynchronousTestCase):
         world.start("n3", 3, [1, 2])
         world.run_until(all_say(nodes[:2], "n3", "alive"), 2.0)
 
+    @in_tier("quick")
     def test_meta(self) -> None:
         """Broken: hints about the controller do not arrive, or stay old."""
         world = World()
@@ -222,6 +231,7 @@ class Return(SynchronousTestCase):
 class Clusters(SynchronousTestCase):
     """Names of clusters keep their members apart."""
 
+    @in_tier("quick")
     def test_two_clusters_do_not_merge(self) -> None:
         """Broken: a seed of another cluster merges the two (scenario 55)."""
         world = World()
@@ -245,6 +255,7 @@ class Clusters(SynchronousTestCase):
         self.assertTrue(all(not any(name.startswith("a") for name in n.members()) for n in theirs))
         self.assertTrue(all(alive(n) == {"a1", "a2", "e1", "e2"} for n in (*ours, *empty)))
 
+    @in_tier("quick")
     def test_birth(self) -> None:
         """Broken: nodes without a cluster do not meet, or lose each other when they join the new cluster one
         after the other."""

@@ -11,6 +11,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.native import builder
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -28,6 +29,7 @@ class FallbackTests(SynchronousTestCase):
         """A compiler that does what a Python program does."""
         return [sys.executable, "-c", program]
 
+    @in_tier("gate")
     def test_the_second_one_works(self) -> None:
         """If this failed, a Mac without developer tools, whose `cc` only complains,
         would get no extension from another compiler."""

@@ -21,6 +21,7 @@ from nebula.native import builder, reference
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, HORIZON, LOG_APPEND_TIME, TRANSACTIONAL, stamp
 from nebula.records.control import term_marker
 from nebula.records.record import build_batch
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -123,6 +124,7 @@ class ChoiceTests(SynchronousTestCase):
         done = run([sys.executable, "-c", program], capture_output=True, text=True, env=os.environ | {variable: forced})
         return done.stdout.strip() or done.stderr.strip().splitlines()[-1]
 
+    @in_tier("gate")
     def test_forced(self) -> None:
         """If this failed, nobody could test without the kernel in C, or a misspelt choice would choose something."""
         self.assertEqual(self.said("py"), "Python; NEBULA_NATIVE=py; (0, 5, -1, -1, 0, 0, [])")

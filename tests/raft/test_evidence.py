@@ -11,6 +11,7 @@ from nebula.model import Position, Voter
 from nebula.raft import RaftNode
 from nebula.raft import messages as m
 from tests.raft.test_paper import N1, N2, N3, drain, node
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -41,11 +42,17 @@ class EvidenceTests(SynchronousTestCase):
                 return now - 10.0
         raise AssertionError("nobody was elected")
 
-    def test_a_lost_election_is_tried_again_soon(self) -> None:
+    @in_tier("gate")
+    def test_a_lost_election_is_tried_again_soon(self, seeds=200) -> None:
         """Broken: two nodes stand at the same moment, both lose,
         and their partition has no leader for one to two seconds."""
-        slowest = max(self.elected(seed) for seed in range(200))
+        slowest = max(self.elected(seed) for seed in range(seeds))
         self.assertLess(slowest, 1.0)
+
+    def test_a_lost_election_is_tried_again_soon_with_few_seeds(self) -> None:
+        """Broken: two nodes stand at the same moment, both lose,
+        and their partition has no leader for one to two seconds."""
+        self.test_a_lost_election_is_tried_again_soon(30)
 
     def test_without_evidence_a_lost_election_waits(self) -> None:
         """Broken: voters that merely hear nobody would keep deposing each other (§5.2: randomized timeouts)."""

@@ -14,6 +14,7 @@ from tests.raft.script import Script
 from tests.raft.test_paper import N1, N2, N3
 from tests.raft.test_scenarios import played
 from tests.support.simulator.invariants import ClusterInvariants, batches_from
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -165,6 +166,7 @@ class RandomRun:
         return f"change {leader.me.node} voters {' '.join(sorted(voters))} learners {' '.join(sorted(learners))}"
 
 
+@in_tier("gate")
 class RandomTests(SynchronousTestCase):
     """Orders of events that no story has."""
 

@@ -25,6 +25,7 @@ from nebula.records.batch import (
     walk,
 )
 from nebula.records.record import build_batch, keys_and_times, read_records
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -104,6 +105,7 @@ class BatchTests(SynchronousTestCase):
                     check_produced(batch, max_bytes=1 << 20)
                 self.assertEqual(caught.exception.reason, "too_large")
 
+    @in_tier("gate")
     def test_equal_records_are_no_bomb(self) -> None:
         """If this failed, a producer that sends the same again and again would be refused because it
         compresses well."""

@@ -11,6 +11,7 @@ from nebula.model import StartRefused, Voter
 from nebula.storage import BallotJournal, SyncMarks
 from nebula.storage import ballots as module
 from tests.storage.world import PowerCut, StoppableDisk
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -37,11 +38,12 @@ class BallotTests(SynchronousTestCase):
         disk.crash(random.Random(1))
         self.assertEqual(BallotJournal.open(disk, "/n").ballots, {0: (1, A), 7: (3, B)})
 
-    def test_crash_at_every_operation(self) -> None:
+    @in_tier("gate")
+    def test_crash_at_every_operation(self, seeds=4) -> None:
         """If this failed, some crash would lose a synced ballot, or keep the node from starting."""
         self.patch(module, "COMPACT_ABOVE", 200)
         for stop in range(1, 90):
-            for seed in range(4):
+            for seed in range(seeds):
                 disk = StoppableDisk()
                 disk.makedirs("/n")
                 disk.stop_at = stop
@@ -57,6 +59,10 @@ class BallotTests(SynchronousTestCase):
                 disk.stop_at = -1
                 disk.crash(random.Random(seed))
                 self.assertGreaterEqual(BallotJournal.open(disk, "/n").ballots.get(1, (0, None))[0], synced)
+
+    def test_crash_at_every_operation_with_one_seed(self) -> None:
+        """If this failed, some crash would lose a synced ballot, or keep the node from starting."""
+        self.test_crash_at_every_operation(1)
 
     def test_torn_tail_is_cut_for_good(self) -> None:
         """If this failed, what follows a torn record would be unreadable for ever."""

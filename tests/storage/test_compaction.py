@@ -19,6 +19,7 @@ from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewr
 from tests.storage.world import PATH, ByHand, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters
 from tests.support.shared_clusters import spoiled
 from tests.support.simulator.disk import SimulatedFile
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -306,16 +307,22 @@ class PassTests(SynchronousTestCase):
 class CrashTests(SynchronousTestCase):
     """Power cuts at every operation of a pass (scenario 19)."""
 
-    def test_every_operation(self) -> None:
+    @in_tier("gate")
+    def test_every_operation(self, seeds=3) -> None:
         """Broken: some crash in the middle of a pass loses a record that counts,
         or leaves a log that does not start."""
         ended = False
         stop = 0
         while not ended:
             stop += 1
-            for seed in range(3):
+            for seed in range(seeds):
                 ended = self.crash_at(stop, seed)
         self.assertGreater(stop, 25)
+
+    def test_every_operation_with_one_seed(self) -> None:
+        """Broken: some crash in the middle of a pass loses a record that counts,
+        or leaves a log that does not start."""
+        self.test_every_operation(1)
 
     def crash_at(self, stop: int, seed: int) -> bool:
         """True if the pass ended before that operation."""

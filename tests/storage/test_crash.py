@@ -30,6 +30,7 @@ from tests.storage.world import (
     start_at,
     voters,
 )
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -37,6 +38,7 @@ SEEDS = range(6)
 Script = Callable[[NebulaLog, list[Entry]], None]
 
 
+@in_tier("gate")
 class EveryOperationTests(SynchronousTestCase):
     """The machine stops at the k-th disk operation of a script, for every k."""
 
@@ -204,6 +206,11 @@ class EveryOperationTests(SynchronousTestCase):
                 continue
             disk.stop_at = -1
             self.assertEqual(crash(disk, stop).end(), START)
+
+
+@in_tier("quick")
+class EveryOperationWithOneSeedTests(EveryOperationTests):
+    seeds = range(1)
 
 
 class TornTailTests(SynchronousTestCase):
@@ -440,15 +447,20 @@ class RotTests(SynchronousTestCase):
         self.assertRaises(CorruptLog, log.read, place, 1)
         self.assertRaises(InvariantBroken, reopen(self.prepare(1 << 20)[0], 1 << 20).read, place._replace(term=0), 1)
 
-    def test_every_byte_with_verify(self) -> None:
+    @in_tier("gate")
+    def test_every_byte_with_verify(self, step=7) -> None:
         """If this failed, some byte of a batch would be covered by no check."""
         disk, entries = self.prepare(1 << 20)
         image = bytes(disk._seen[disk.files()[0]].seen)
-        for at in range(0, len(image), 7):
+        for at in range(0, len(image), step):
             fresh, _ = self.prepare(1 << 20)
             fresh.damage(fresh.files()[0], at)
             log = reopen(fresh, 1 << 20, verify=True)
             self.assertEqual(log.quarantine, entries[-1].end, f"byte {at}")
+
+    def test_every_byte_with_verify_in_large_steps(self) -> None:
+        """If this failed, some byte of a batch would be covered by no check."""
+        self.test_every_byte_with_verify(211)
 
     def test_the_only_voter_is_not_cut(self) -> None:
         """If this failed, the only voter would cut all good records behind one rotten batch,
@@ -514,10 +526,11 @@ class RotTests(SynchronousTestCase):
         and so never repair it."""
         self.assertRaises(CorruptLog, reopen, self.grown(is_committed=False))
 
-    def test_quarantine_is_durable_before_the_cut(self) -> None:
+    @in_tier("gate")
+    def test_quarantine_is_durable_before_the_cut(self, seeds=SEEDS) -> None:
         """If this failed, a crash during the first start after rot would leave a short log that knows nothing of it."""
         for stop in range(1, 30):
-            for seed in SEEDS:
+            for seed in seeds:
                 disk, entries = self.prepare()
                 disk.damage(disk.files()[-1], self.last_size - 3)
                 disk.stop_at = disk.count + stop
@@ -527,6 +540,10 @@ class RotTests(SynchronousTestCase):
                     pass
                 disk.stop_at = -1
                 self.assertEqual(crash(disk, seed).quarantine, entries[-1].end)
+
+    def test_quarantine_is_durable_before_the_cut_with_one_seed(self) -> None:
+        """If this failed, a crash during the first start after rot would leave a short log that knows nothing of it."""
+        self.test_quarantine_is_durable_before_the_cut([0])
 
     def test_damaged_checkpoint_is_no_loss(self) -> None:
         """If this failed, the log would be taken for empty because a file beside it is bad."""

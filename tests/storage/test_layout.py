@@ -12,6 +12,7 @@ from nebula.records.record import build_batch
 from nebula.storage.layout import MAX_NAME_BYTES, LogLayout, NodeLayout, is_cut
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -21,6 +22,7 @@ TOPICS = st.text("ab0-_.", min_size=1, max_size=MAX_TOPIC_NAME).filter(lambda na
 class LayoutTests(SynchronousTestCase):
     """`NodeLayout.log`, and what a start reads of it."""
 
+    @in_tier("gate")
     @given(TOPICS, st.integers(0, 9_999), st.integers(1, 10**9))
     def test_every_name_fits(self, topic: str, index: int, group: int) -> None:
         """If this failed, a topic would be created whose partitions, or whose later ones, cannot be opened."""

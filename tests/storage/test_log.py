@@ -14,6 +14,7 @@ from nebula.records.entries import DATA, TERM_MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import BallotJournal, NebulaLog
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -114,6 +115,7 @@ class LogTests(SynchronousTestCase):
 class CrashTests(SynchronousTestCase):
     """What was synced is there, whatever was not."""
 
+    @in_tier("gate")
     def test_synced_records_survive_and_torn_tails_move_no_offset(self) -> None:
         """If this failed, a power cut would lose acknowledged records, or renumber the ones that come after."""
         for seed in range(150):

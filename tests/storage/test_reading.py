@@ -34,6 +34,7 @@ from tests.storage.world import (
 )
 from tests.support.shared_clusters import spoiled
 from tests.support.simulator.disk import SimulatedFile
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -307,10 +308,15 @@ class ModelTests(RuleBasedStateMachine):
 class StatefulTests(SynchronousTestCase):
     """Hypothesis over `ModelTests`."""
 
-    def test_against_a_list(self) -> None:
+    @in_tier("gate")
+    def test_against_a_list(self, examples=60) -> None:
         """If this failed, some order of append, truncate, delete, reset and reopen would lose or invent entries."""
-        how = settings(max_examples=60, stateful_step_count=25, deadline=None, database=None)
+        how = settings(max_examples=examples, stateful_step_count=25, deadline=None, database=None)
         run_state_machine_as_test(ModelTests, settings=how)
+
+    def test_against_a_list_in_few_examples(self) -> None:
+        """If this failed, some order of append, truncate, delete, reset and reopen would lose or invent entries."""
+        self.test_against_a_list(12)
 
 
 class MarkTests(SynchronousTestCase):
@@ -324,10 +330,11 @@ class MarkTests(SynchronousTestCase):
                 self.log.append([data(self.log.end(), 1, 30)])
         settle(self.log)
 
-    def test_the_same_as_batch_by_batch(self) -> None:
+    @in_tier("gate")
+    def test_the_same_as_batch_by_batch(self, reads=300) -> None:
         """Broken: a read by the index skips records, shows a marker, breaks a batch or goes past a limit."""
         rng = random.Random(7)
-        for _ in range(300):
+        for _ in range(reads):
             offset, most, below = rng.randrange(6000), rng.choice([1, 5000, 70_000, 200_000, 1 << 20]), 6000
             if rng.random() < 0.5:
                 below = rng.randrange(offset, 6000) + 1
@@ -338,6 +345,11 @@ class MarkTests(SynchronousTestCase):
             self.assertLessEqual(headers[-1].end_offset, below)
             self.assertTrue(len(chunk) <= most or len(headers) == 1)
 
+    def test_the_same_as_batch_by_batch_in_few_reads(self) -> None:
+        """Broken: a read by the index skips records, shows a marker, breaks a batch or goes past a limit."""
+        self.test_the_same_as_batch_by_batch(40)
+
+    @in_tier("gate")
     def test_one_read_of_much_is_few_reads_of_the_file(self) -> None:
         """Broken: a megabyte of small batches costs a look at each of ten thousand headers."""
         sizes = []

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.storage import CorruptLog, recovery, segment
 from nebula.storage.survey import survey
 from tests.storage.world import PATH, PowerCut, StoppableDisk, content, create, fill, reopen, settle
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -87,12 +88,13 @@ class SurveyTests(SynchronousTestCase):
         self.patch(recovery, "STEP_BYTES", 100)
         self.assertGreater(finish(survey(self.disk, PATH, None)), 20)
 
-    def test_every_crash(self) -> None:
+    @in_tier("gate")
+    def test_every_crash(self, last=0) -> None:
         """If this failed, a power cut during a repair would leave a log that does not open, or that counts as whole."""
         self.damage()
         before = self.disk.count
         finish(survey(self.disk, PATH, None))
-        for stop in range(1, self.disk.count - before + 1):
+        for stop in range(1, self.disk.count - before + 1)[-last:]:
             self.setUp()
             self.damage()
             self.disk.stop_at = self.disk.count + stop
@@ -101,3 +103,7 @@ class SurveyTests(SynchronousTestCase):
             self.disk.crash(random.Random(stop))
             log = reopen(self.disk)
             self.assertEqual((log.end(), log.quarantine), (self.whole, self.end), f"stopped at {stop}")
+
+    def test_every_crash_at_the_last_steps(self) -> None:
+        """If this failed, a power cut during a repair would leave a log that does not open, or that counts as whole."""
+        self.test_every_crash(last=10)

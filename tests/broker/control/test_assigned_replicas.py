@@ -30,6 +30,7 @@ from nebula.storage import BallotJournal
 from tests.broker.control.test_controller import Alone
 from tests.storage.world import PowerCut, StoppableDisk
 from tests.support.simulator.disk import SimulatedDisk
+from tests.support.tiers import in_tier
 from tests.support.work import growth
 
 TIER = "quick"
@@ -295,10 +296,11 @@ class AssignmentTests(Beside):
         self.create("t", 1)
         self.assertEqual([voter.node for voter in self.node.replicas.groups[1].raft.voters], ["n1"])
 
-    def test_a_power_cut_while_replicas_are_made(self) -> None:
+    @in_tier("gate")
+    def test_a_power_cut_while_replicas_are_made(self, step=1) -> None:
         """If this failed, a power cut in the moment in which a topic is created would leave replicas that no
         start ever opens."""
-        for stop in range(1, 60):
+        for stop in range(step, 60, step):
             self.disk = disk = StoppableDisk()
             self.start()
             self.assignment.caught_up()
@@ -315,6 +317,11 @@ class AssignmentTests(Beside):
                 (sorted(self.node.replicas.groups), self.node.replicas.count_corrupt()), ([0, 1, 2, 3], 0), stop
             )
         self.assertTrue(survived)
+
+    def test_a_power_cut_while_replicas_are_made_at_some_steps(self) -> None:
+        """If this failed, a power cut in the moment in which a topic is created would leave replicas that no
+        start ever opens."""
+        self.test_a_power_cut_while_replicas_are_made(3)
 
     def test_new_replicas_that_cannot_be_made_durable(self) -> None:
         """If this failed, a node whose disk failed under new replicas would go on with them:

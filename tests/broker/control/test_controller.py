@@ -40,6 +40,7 @@ from tests.storage.world import PowerCut, StoppableDisk
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
+from tests.support.tiers import in_tier
 from tests.support.work import growth, lines_run
 
 TIER = "quick"
@@ -273,7 +274,8 @@ class SnapshotTests(SynchronousTestCase):
         node.do(AllocateProducerIds("n1", 1))
         self.assertFalse(node.controller.compact(1))
 
-    def test_a_power_cut_at_every_step(self) -> None:
+    @in_tier("gate")
+    def test_a_power_cut_at_every_step(self, seeds=4) -> None:
         """Broken: a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
         disk = StoppableDisk()
         node = Alone(disk)
@@ -284,7 +286,7 @@ class SnapshotTests(SynchronousTestCase):
         steps = disk.count - first
         self.assertGreater(steps, 2)
         for step in range(1, steps + 1):
-            for seed in range(4):
+            for seed in range(seeds):
                 disk = StoppableDisk()
                 node = Alone(disk)
                 history(node)
@@ -296,6 +298,10 @@ class SnapshotTests(SynchronousTestCase):
                 again = Alone(disk)
                 self.assertEqual(again.state.encode(), wanted, f"step {step}, seed {seed}")
                 self.assertEqual(again.do(AllocateProducerIds("n1", 1)), [{"first": 31, "count": 1}])
+
+    def test_a_power_cut_at_every_step_with_one_seed(self) -> None:
+        """Broken: a crash while a snapshot is taken loses the cluster's topics (scenarios 18, 42, 48)."""
+        self.test_a_power_cut_at_every_step(1)
 
     def test_a_power_cut_while_a_snapshot_is_installed(self) -> None:
         """Broken: a crash between a follower's old log and the leader's snapshot leaves it with neither."""

@@ -11,10 +11,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.control.controller import PROPAGATION_TIMEOUT_S, Propagation
 from tests.support.simulator.calls import calls_through
 from tests.support.simulator.cluster.scene import Scene
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 
+@in_tier("gate")
 class ClusterTests(SynchronousTestCase):
     def test_in_force_when_acknowledged(self) -> None:
         """If this failed, a node would enforce the old config after a change was acknowledged,

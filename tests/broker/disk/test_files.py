@@ -15,6 +15,7 @@ from nebula.broker.disk import system
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.system import SYSTEM
 from nebula.model import Buffer, StartRefused
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -210,6 +211,7 @@ class LockTests(SynchronousTestCase):
         lock_directory(self.root).release()
         lock_directory(self.root).release()
 
+    @in_tier("gate")
     def test_lock_dies_with_its_process(self) -> None:
         """Broken: after a crash the node refuses to start until someone removes a file."""
         code = (

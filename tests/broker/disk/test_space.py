@@ -18,6 +18,7 @@ from nebula.records.entries import Run
 from nebula.records.record import build_batch
 from tests.support.simulator.disk import SimulatedDisk, SimulatedFile
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -83,6 +84,7 @@ class SpaceTests(SynchronousTestCase):
         again = World(self.disk).open(1, segment_bytes=2000)
         self.assertEqual(self.offsets(again), [0, 1, 2])
 
+    @in_tier("gate")
     def test_at_every_byte(self) -> None:
         """Broken: there is a size of what is left at which a roll, a write or a sync leaves the log unusable."""
         for left in range(0, 700, 13):

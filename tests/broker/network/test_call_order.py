@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from itertools import count
 
+from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, RuleBasedStateMachine, rule, run_state_machine_as_test
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.network.call_order import MAX_ENTRIES, CallOrder, LateCall, ProcessStamp
 from nebula.broker.network.peers import numbered
 from nebula.model import DecodeError
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -77,9 +79,14 @@ class Deliveries(RuleBasedStateMachine):
 
 
 class CallOrderTests(SynchronousTestCase):
+    @in_tier("gate")
     def test_only_late_and_repeated_calls_are_refused(self):
         """If this failed, a late call would be executed, or the calls of a restarted node would be refused."""
         run_state_machine_as_test(Deliveries)
+
+    def test_only_late_and_repeated_calls_are_refused_in_few_examples(self) -> None:
+        """If this failed, a late call would be executed, or the calls of a restarted node would be refused."""
+        run_state_machine_as_test(Deliveries, settings=settings(max_examples=10, stateful_step_count=25))
 
     def test_a_path_with_an_older_stamp_continues_the_numbers(self):
         """If this failed, all calls would be refused after a cut link is repaired:

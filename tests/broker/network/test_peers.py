@@ -14,6 +14,7 @@ from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.declaration import CALL_S
+from nebula.broker.network import outgoing_calls, peers
 from nebula.broker.network.outgoing_calls import CALL_BYTES, MAX_CALLS, PeerGone
 from nebula.broker.network.peers import (
     HELLO_S,
@@ -27,6 +28,7 @@ from nebula.broker.network.peers import (
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
 from nebula.raft import codec
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -105,38 +107,52 @@ class PeersTests(SynchronousTestCase):
         link.calls.answered({"id": 2, "result": "too late"})
         self.assertFalse(link.calls)
 
-    def test_large_calls_to_a_peer_that_hangs(self) -> None:
+    @in_tier("gate")
+    def test_large_calls_to_a_peer_that_hangs(self, limit=CALL_BYTES) -> None:
         """If this failed, a thousand publishes of a MiB each would be kept for a peer that hangs,
         in the queue of its heartbeats."""
         self.peers.know("n2", "10.0.0.2", 6002)
         link = self.peers._links["n2"][0]
         waits = link.protocol_now = Answerless()  # type: ignore[assignment]
         for _ in range(100):
-            self.peers.call("n2", "publish", "x" * (1 << 20)).addErrback(lambda failure: failure.trap(PeerGone))
-        self.assertLessEqual(sum(map(len, waits.sent)), CALL_BYTES)
+            self.peers.call("n2", "publish", "x" * (limit // 16)).addErrback(lambda failure: failure.trap(PeerGone))
+        self.assertLessEqual(sum(map(len, waits.sent)), limit)
         self.assertGreater(len(waits.sent), 10)
         self.clock.advance(CALL_S + 0.1)
-        alone = self.peers.call("n2", "publish", "x" * (CALL_BYTES + 1))
+        alone = self.peers.call("n2", "publish", "x" * (limit + 1))
         self.assertNoResult(alone)
         self.clock.advance(CALL_S + 0.1)
         self.failureResultOf(alone, PeerGone)
 
-    def test_strangers_are_not_dialled_without_end(self) -> None:
+    def test_large_calls_to_a_peer_that_hangs_with_a_low_limit(self) -> None:
+        """If this failed, a thousand publishes of a MiB each would be kept for a peer that hangs,
+        in the queue of its heartbeats."""
+        self.patch(outgoing_calls, "CALL_BYTES", 16 << 10)
+        self.test_large_calls_to_a_peer_that_hangs(16 << 10)
+
+    @in_tier("gate")
+    def test_strangers_are_not_dialled_without_end(self, nodes=MAX_JOINING_NODES, dials=MAX_NON_MEMBER_DIALS) -> None:
         """If this failed, one connection could make this node dial any address a thousand times a second, for ever."""
         protocol = PeerProtocol(self.peers, None)
         protocol.makeConnection(StringTransport(peerAddress=IPv4Address("TCP", "10.0.0.3", 40000)))
         self.peers.know("n2", "10.0.0.2", 6002)
-        for number in range(10 * MAX_JOINING_NODES):
+        for number in range(10 * nodes):
             protocol._hello(self.hello(f"x{number}", "10.0.0.9"))
-        self.assertEqual(len(self.peers._links), 1 + MAX_JOINING_NODES)
+        self.assertEqual(len(self.peers._links), 1 + nodes)
         self.members.add(f"x{number}")  # this one was registered meanwhile
-        for _ in range(2 * MAX_NON_MEMBER_DIALS):
+        for _ in range(2 * dials):
             for links in list(self.peers._links.values()):
                 for link in links:
                     link.clientConnectionFailed(None, Failure(TimeoutError()))
             self.clock.advance(0.5)
         self.assertEqual(set(self.peers._links), self.members)
         self.assertEqual(set(self.peers.addresses), self.members)
+
+    def test_strangers_are_not_dialled_without_end_with_low_limits(self) -> None:
+        """If this failed, one connection could make this node dial any address a thousand times a second, for ever."""
+        self.patch(peers, "MAX_JOINING_NODES", 3)
+        self.patch(peers, "MAX_NON_MEMBER_DIALS", 4)
+        self.test_strangers_are_not_dialled_without_end(3, 4)
 
     def test_a_connected_node_does_not_move(self) -> None:
         """If this failed, one hello under a member's name would lead this node's next connection to whoever sent it."""

@@ -14,8 +14,9 @@ from nebula.errors.words import format_count
 from nebula.testing.storm.nodes import from_logs
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.invariants import SimulationFailed
+from tests.support.tiers import in_tier
 
-TIER = "quick"
+TIER = "gate"
 
 
 def compute(seconds: float) -> None:
@@ -97,6 +98,7 @@ class LongTurnTests(SynchronousTestCase):
         self.turn(time.sleep, 0)
         self.assertEqual(self.turns.recent(), [])
 
+    @in_tier("quick")
     def test_names(self) -> None:
         """If this failed, a turn would be named by where it happened to be once."""
         self.assertEqual(doing([("a", "b", "c"), ("a", "b", "d"), ("a", "e")]), "a > b")

@@ -18,6 +18,7 @@ from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import GC_THRESHOLDS, SWITCH_S, tune_process
 from nebula.broker.process.turns import at_turn_end
 from nebula.platforms import raise_open_files
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -151,6 +152,7 @@ class AnyReactorTests(SynchronousTestCase):
         self.assertEqual(raise_open_files(), resource.getrlimit(resource.RLIMIT_NOFILE)[0])
         self.assertGreaterEqual(resource.getrlimit(resource.RLIMIT_NOFILE)[0], min(hard, 256))
 
+    @in_tier("gate")
     def test_tune_process(self) -> None:
         """Broken: full collections, or a thread that compacts, stop a broker's publishes for milliseconds,
         or its end for seconds."""

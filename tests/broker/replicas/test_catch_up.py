@@ -10,10 +10,12 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas import catch_up
 from nebula.broker.replicas.catch_up import MAX_QUEUED_BYTES, MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
 from tests.support.simulator.cluster.scene import Scene
+from tests.support.tiers import in_tier
 
 TIER = "full"
 
 
+@in_tier("quick")
 class PacerTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock, self.queued = Clock(), Counter()

@@ -19,7 +19,7 @@ SYNC_S, PARTITIONS = 0.01, 12
 
 
 class DeferredSyncCase(SynchronousTestCase):
-    """The fixture of `DeferredSyncTests`, here and in the long suite."""
+    """The fixture of `DeferredSyncTests`."""
 
     def setUp(self):
         self.patch(native, "EXTENSION", compiled_extension())

@@ -23,6 +23,7 @@ from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 from tests.support.work import growth
 
 TIER = "quick"
@@ -175,7 +176,7 @@ class DormancyTests(SynchronousTestCase):
 
     def setUp(self) -> None:
         self.world = World(level=self.level)
-        self.world.run(6)
+        self.world.run(3)
 
     def dormant(self, group: int) -> list[bool]:
         return [replica.dormant for replica in self.world.of(group)]
@@ -424,21 +425,27 @@ class DormancyTests(SynchronousTestCase):
         node.replicas.tick()
         self.assertIsNone(follower.raft.leader)
 
-    def test_a_crowd_beats_less_often(self) -> None:
+    @in_tier("gate")
+    def test_a_crowd_beats_less_often(self, many=MANY_GROUPS) -> None:
         """If this failed, a thousand groups woken at once on a busy machine would never get to sleep again."""
         node = next(iter(self.world.nodes.values()))
-        for group in range(3, MANY_GROUPS + 10):
+        for group in range(3, many + 10):
             node.replicas.open(group, f"t-{group}", VOTERS, None, 1 << 20)
         node.replicas.tick()
         self.assertTrue(node.replicas.crowded)
         self.assertEqual(node.replicas.groups[5].raft.settings.heartbeat, MANY_GROUPS_HEARTBEAT_FACTOR * HEARTBEAT)
         self.assertEqual(node.replicas.groups[0].raft.settings.heartbeat, HEARTBEAT)
-        for group in range(3, MANY_GROUPS + 10):
+        for group in range(3, many + 10):
             node.replicas.groups[group].rest()
         node.replicas.tick()
         self.assertFalse(node.replicas.crowded)
         node.replicas.groups[5].wake()
         self.assertEqual(node.replicas.groups[5].raft.settings.heartbeat, HEARTBEAT)
+
+    def test_a_crowd_beats_less_often_with_a_low_limit(self) -> None:
+        """If this failed, a thousand groups woken at once on a busy machine would never get to sleep again."""
+        self.patch(replicas, "MANY_GROUPS", 5)
+        self.test_a_crowd_beats_less_often(5)
 
     def test_who_sees_it_otherwise_stays_awake(self) -> None:
         """If this failed, a follower that lacks something would sleep without it."""

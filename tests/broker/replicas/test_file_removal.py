@@ -7,9 +7,9 @@ import weakref
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas import replicas
+from nebula.broker.replicas import replica_files, replicas
 from nebula.broker.replicas.replica import ReplicaListener
-from nebula.broker.replicas.replica_files import FREE_AFTER_S, REMOVALS_PER_TURN
+from nebula.broker.replicas.replica_files import FREE_AFTER_S
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -19,6 +19,7 @@ from tests.support.simulator.host import ManualHost
 
 TIER = "quick"
 
+REMOVALS_PER_TURN = 12
 MANY = 2 * REMOVALS_PER_TURN + 10
 
 
@@ -26,6 +27,7 @@ class FileRemovalTests(SynchronousTestCase):
     """A topic with many partitions is deleted."""
 
     def setUp(self) -> None:
+        self.patch(replica_files, "REMOVALS_PER_TURN", REMOVALS_PER_TURN)
         self.disk = SimulatedDisk()
         self.node = ManualHost(self.disk)
         for index in range(MANY):

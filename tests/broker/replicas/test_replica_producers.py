@@ -19,6 +19,7 @@ from tests.broker.upkeep.test_cleaner import Setting
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -104,6 +105,7 @@ class ExpiryTests(SynchronousTestCase):
         self.assertEqual([len(self.known(number)) for number in range(4)], [5, 40, 60, 60])
         self.assertEqual(self.known(2), set(range(40, 100)))
 
+    @in_tier("gate")
     def test_little_is_saved_for_little_that_is_logged(self) -> None:
         """If this failed, each MiB of a small topic would cost the disk, and the reactor,
         some MiB of producers' state."""

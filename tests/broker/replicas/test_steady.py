@@ -19,6 +19,7 @@ from nebula.raft import Ballot
 from nebula.raft import messages as m
 from nebula.storage import NebulaLog
 from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, VOTERS, Node, World
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -362,6 +363,7 @@ class AuditTests(SteadyCase):
 class ManyGroupsTests(SynchronousTestCase):
     """More groups with traffic than are checked at every heartbeat."""
 
+    @in_tier("gate")
     def test_work_depends_on_traffic(self) -> None:
         """If this failed, a node's work per second would grow with its partitions, or each record would cost a call."""
         world = led_by_n1(60)

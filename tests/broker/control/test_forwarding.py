@@ -1,0 +1,113 @@
+"""Commands of a node that does not lead the controller, and a member's reactions to failures."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from twisted.internet.defer import Deferred, fail, succeed
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.calls.errors import OtherTerm, PeerGone
+from nebula.broker.control.calls import ControllerUnreachable, report_unregistered
+from nebula.broker.control.cluster_formation import LISTEN_S
+from nebula.broker.control.controller import Controller
+from nebula.broker.replicas.environment import CONTROLLER
+from nebula.cluster.commands import DeleteTopic, FinishReassign, Reassign, RecordBackup, UnregisterNode
+from nebula.model import START, DecodeError, NotLeading, Voter
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from tests.broker.control.test_cluster_formation import hello
+from tests.support.simulator.broker import ManualBroker
+
+TIER = "quick"
+
+
+class ForwardingTests(SynchronousTestCase):
+    """This node takes n2 for the leader of term 1."""
+
+    def setUp(self):
+        self.replica = Mock(
+            leads=False,
+            leader=Voter("n2", "i"),
+            term=1,
+            log=SimpleNamespace(start_record=lambda: SimpleNamespace(snapshot=b"", position=START)),
+        )
+        self.calls = Mock(ask=Mock(side_effect=lambda *_: succeed(("n3", 2))))
+        self.controller = Controller(self.replica, self.calls, lambda: None, Mock())
+
+    def submit(self, *outcomes):
+        self.calls.ask_in_term = Mock(side_effect=outcomes)
+        return self.controller.submit(DeleteTopic("t"))
+
+    def test_a_refused_command_goes_to_the_new_leader_once(self):
+        """If this failed, a change would fail after each election, or go to an old term."""
+        self.assertEqual(self.successResultOf(self.submit(fail(OtherTerm()), succeed({"done": 1}))), {"done": 1})
+        self.assertEqual(
+            [each.args[:3] for each in self.calls.ask_in_term.call_args_list],
+            [("n2", CONTROLLER, 1), ("n3", CONTROLLER, 2)],
+        )
+        self.failureResultOf(self.submit(fail(OtherTerm()), fail(OtherTerm())), ControllerUnreachable)
+
+    def test_an_unknown_outcome_is_not_retried(self):
+        """If this failed, a deletion could be executed twice."""
+        self.failureResultOf(self.submit(fail(PeerGone("gone")), succeed({})), PeerGone)
+
+    def test_a_command_above_the_level_is_not_sent(self):
+        """If this failed, an older leader would get a command that stops every older node."""
+        self.assertEqual(
+            (self.successResultOf(self.controller.submit(RecordBackup(1)))["kind"], self.calls.mock_calls),
+            ("OlderNodes", []),
+        )
+
+
+class MemberTests(SynchronousTestCase):
+    def test_an_unknown_command_stops_the_controller(self):
+        """If this failed, a node would skip a command, and its state would differ from all others."""
+        node = ManualBroker()
+        replica, batch = node.cluster.controller.replica, build_batch([(None, b"of a newer release", (), 0)])
+        replica.append(batch, read_header(batch)).addErrback(lambda failure: failure.trap(NotLeading))
+        node.run()
+        self.assertEqual(node.broken, [replica])
+
+    def test_a_corrupt_controller_log_ends_the_start(self):
+        """If this failed, a node would wait forever without a reason."""
+        disk = ManualBroker().disk
+        disk.inode("/d/partitions/00000000-controller/start").flip(20, 0)
+        self.patch(ManualBroker, "step_on", self.fail)
+        self.assertRaises(DecodeError, ManualBroker, disk)
+
+    def test_an_unregistered_node_is_told(self):
+        """If this failed, a node that was removed while it was down would never register again."""
+        node = ManualBroker()
+        node.meet("n2")
+        node.meet("n3")
+        node.submit(UnregisterNode("n3"))
+        node.call = Mock(side_effect=lambda *_: Deferred())
+        for name in ("n2", "n3"):
+            node.membership.met(hello(name))
+        self.assertEqual(
+            [each.args[0] for each in node.call.call_args_list if each.args[1] == report_unregistered.name], ["n3"]
+        )
+        self.assertEqual(node.membership.known_members(), {"n1", "n2"})
+
+    def test_a_reachable_node_listens_before_it_founds(self):
+        """If this failed, a node that has lost its disk would found a second cluster."""
+        self.assertEqual(
+            [ManualBroker(host=host, insecure=True).now >= LISTEN_S for host in ("127.0.0.1", "0.0.0.0")], [False, True]
+        )
+
+    def test_a_move_that_is_done_is_finished(self):
+        """If this failed, a reassignment would never end, or the departed replica would stay."""
+        node = ManualBroker()
+        node.meet("n2")
+        node.others.clear()
+        node.create("t")
+        node.create("away", replicas=("n1", "n2"))
+        node.membership.tick()
+        node.submit(
+            Reassign("t", 0, ("n2",)), Reassign("t", 0, ()), Reassign("away", 0, ("n2",)), FinishReassign(2, ("n2",))
+        )
+        self.assertFalse(node.cluster.partition(1).settled)
+        for _ in range(3):
+            node.membership.tick()
+            node.step_on()
+        self.assertEqual((node.cluster.partition(1).settled, node.replicas.held()), (True, [CONTROLLER, 1]))

@@ -1,0 +1,98 @@
+"""Which syncs are made, and that a failed one is final wherever it happens."""
+
+import errno
+import os
+from contextlib import closing
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.disk.files import RealDisk
+from nebula.broker.disk.space import retry_if_disk_full
+from nebula.storage.disk import Directory
+from tests.broker.disk.recording import RecordingSystem
+
+TIER = "quick"
+
+
+class FailureTests(SynchronousTestCase):
+    def setUp(self):
+        self.system, self.root = RecordingSystem(), self.mktemp()
+        self.disk, self.error = RealDisk(system=self.system), OSError(errno.EIO, "failed")
+        self.disk.makedirs(self.root)
+        self.file = self.enterContext(closing(self.disk.open(self.root + "/f", create=True)))
+
+    def test_a_failed_sync_in_place(self):
+        """If this failed, the commonest kind of sync round would report success after an error."""
+        commit, results = GroupCommit(None, system=self.system), []
+        self.assertGreater(commit.in_place()[0], 0)
+        self.system.sync.side_effect = [self.error, None]
+        for _ in range(2):
+            commit.request([self.file], 1, results.append)
+        self.assertEqual((results, commit.in_place()[0]), ([self.error] * 2, 0))
+
+    def test_a_file_that_cannot_join_a_round(self):
+        """If this failed, a file that was never synced would count as durable."""
+        commit, results = GroupCommit(None, system=self.system), []
+        self.system.files.dup = Mock(side_effect=self.error)
+        commit.request([self.file, Directory(self.disk, self.root)], 1, results.append)
+        self.assertEqual((results, commit.failed), ([self.error], self.error))
+
+    def test_a_round_covers_files_and_directories(self):
+        """If this failed, the name of a new segment would not be durable, or rounds would overlap."""
+        commit, limits = GroupCommit(None, system=self.system), []
+        commit.request(
+            [self.file, Directory(self.disk, self.root)], 1, lambda _error: limits.append(commit.in_place()[0])
+        )
+        self.assertEqual(
+            (self.system.has_synced(self.file.path), self.system.has_synced(self.root), limits), (True, True, [-1])
+        )
+
+    def test_a_failed_checkpoint_sync_is_remembered(self):
+        """If this failed, a second sync would free the journal although the segments lack its bytes."""
+        self.system.sync.side_effect = [OSError(errno.EMFILE, "no descriptor"), None, self.error, None]
+        self.assertRaises(OSError, self.disk.sync_files, [self.file.path])
+        self.disk.sync_files([self.file.path])
+        for _ in range(2):
+            self.assertIs(self.assertRaises(OSError, self.disk.sync_files, [self.file.path]), self.error)
+
+    def test_new_directories_are_durable_and_private(self):
+        """If this failed, a power cut would lose a whole directory, or other users could read it."""
+        self.disk.makedirs(self.root + "/a/b")
+        directory = DataDirectory(self.root + "/a/b/c/d", 0, None, self.fail, self.system)
+        self.addCleanup(directory.release)
+        self.assertEqual(
+            [self.system.has_synced(self.root + name) for name in ("", "/a", "/a/b", "/a/b/c")], [True] * 4
+        )
+        self.assertEqual((os.stat(directory.path).st_mode & 0o077, os.stat(self.file.path).st_mode & 0o007), (0, 0))
+        for error, is_full in (
+            (None, 0),
+            (OSError(errno.EMFILE, "no descriptor"), 0),
+            (OSError(errno.ENOSPC, "full"), 1),
+        ):
+            directory.space.full = directory.space.lacks_descriptors = False
+            if error:
+                directory.space.ran_out(error)
+            self.assertIn(("nebula_disk_full", (), is_full), list(directory.samples()))
+
+    def test_short_reads_and_stuck_writes(self):
+        """If this failed, a short read would look like the end of a log, or a partial write like a whole one."""
+        self.file.pwritev([b"abcde"], 0)
+        self.system.files.pread = lambda fd, size, at: os.pread(fd, min(size, 2), at)
+        self.assertEqual([self.file.pread(size, 1) for size in (3, 9)], [b"bcd", b"bcde"])
+        self.system.files.pwritev = Mock(side_effect=[1, 0])
+        self.assertRaises(OSError, self.file.pwritev, [b"ab"], 0)
+
+    def test_only_a_full_disk_is_retried(self):
+        """If this failed, a failed write would be repeated, and its error hidden."""
+        space = Mock()
+        self.assertRaises(OSError, retry_if_disk_full, space, Mock(side_effect=[self.error, 1]))
+        self.assertEqual(
+            (
+                retry_if_disk_full(space, Mock(side_effect=[OSError(errno.EDQUOT, "quota"), 1])),
+                space.ran_out.call_count,
+            ),
+            (1, 1),
+        )

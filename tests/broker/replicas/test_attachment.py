@@ -1,0 +1,292 @@
+"""Python's side of the fast path: what it gives to the C extension, and how it takes the results."""
+
+import errno
+import os
+from types import SimpleNamespace
+from unittest import mock
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import native
+from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.files import RealDisk
+from nebula.broker.replicas.attached_replicas import ONLY_SUBMISSIONS
+from nebula.broker.replicas.fast_path import FastPath
+from nebula.model import START, InvariantBroken, Position, TopicPartition
+from nebula.native import boundary
+from nebula.native.boundary import (
+    CLIENT,
+    ConnectionSetup,
+    DeferredEntries,
+    Endpoint,
+    PartitionProgress,
+    Released,
+    WaitReport,
+)
+from nebula.raft import Ballot
+from nebula.raft import messages as m
+from nebula.records.control import term_marker
+from nebula.records.entries import Run
+from nebula.storage.journal_format import ENTRY
+from tests.broker.disk.recording import RecordingSystem
+from tests.broker.replicas.test_overtaken import data
+from tests.broker.replicas.test_pauses import N1, N2, N3, Three
+from tests.support.simulator.host import ManualHost
+
+TIER = "quick"
+
+
+def zeros(kind, **fields):
+    """A report of the extension in which nothing has happened, apart from `fields`."""
+    return kind(**{name: [] if "list" in str(hint) else 0 for name, hint in kind.__annotations__.items()} | fields)
+
+
+class OnRealFiles(Three):
+    def __init__(self, directory, topic):
+        os.mkdir(directory)
+        ManualHost.__init__(self, RealDisk(system=RecordingSystem()), N1, directory=directory)
+        self.replica = self.replicas.open(1, f"{topic}-0", (N1, N2, N3), TopicPartition(topic, 0), 1 << 20)
+
+
+class AttachmentCase(SynchronousTestCase):
+    """n1 leads, and n2 has its one record. A mock stands for the extension, which tests/native tests."""
+
+    def setUp(self, topic="t"):
+        self.node = node = OnRealFiles(self.mktemp(), topic)
+        self.addCleanup(node.ballots.close)
+        self.addCleanup(node.replicas.close)
+        self.replica = node.elect()
+        self.acknowledge(0)
+        node.publish()
+        self.acknowledge(1)
+        self.extension = Mock(**{"detach.return_value": False, "release.return_value": zeros(Released)})
+        self.patch(native, "EXTENSION", self.extension)
+        self.patch(boundary, "mismatches", lambda _fields: [])
+        link, self.syncs = Mock(endpoint=lambda: Endpoint(100)), GroupCommit(None)
+        self.fast_path = FastPath(
+            node.replicas,
+            node.drain,
+            SimpleNamespace(outbound=lambda *_: link, heard=node.heard),
+            self.syncs,
+            float,
+            int,
+        )
+        self.partitions = self.fast_path.partitions
+        self.topic = SimpleNamespace(name=topic, topic_id="id", configs={}, partitions=[SimpleNamespace(group=1)])
+        self.partitions.find_topic = lambda _name: self.topic
+
+    def acknowledge(self, offset):
+        self.node.run()
+        self.node.hear(N2, m.AppendReply(1, Position(1, offset), 0))
+        self.node.run()
+
+    def attach(self):
+        """What the extension gets when the replica is attached anew; None if it is not."""
+        self.fast_path.detach(self.replica)
+        self.fast_path.prepare()
+        return self.extension.attach.call_args.args[1] if self.partitions.attached else None
+
+    def wait(self, **report):
+        self.extension.wait.return_value = zeros(WaitReport, **report)
+        self.fast_path.wait(0, 0.0)
+
+    def progress(self, **fields):
+        self.extension.take_progress.return_value = zeros(
+            PartitionProgress, **{"end_offset": 1, "persisted": 1, "commit": 1, **fields}
+        )
+        self.wait(changed=[1], urgent=[1])
+
+    def append(self, **fields):
+        """The extension has written a second record, and n2 has acknowledged it."""
+        chain = self.replica.log.chain
+        size = chain.active.file.pwritev([data(1, 1)], chain.rows[-1].size)
+        self.progress(
+            **{
+                "end_offset": 2,
+                "nbytes": size,
+                "last_position": chain.rows[-1].size,
+                "replies": [(self.fast_path.sender_number(N2), 2, 0)],
+                **fields,
+            }
+        )
+
+    def connect(self):
+        client = Mock()
+        self.fast_path.attach_connection(client, ConnectionSetup(Endpoint(101), CLIENT))
+        return client
+
+
+class AttachingTests(AttachmentCase):
+    def test_the_state_of_a_leader(self):
+        """If this failed, the extension would count a learner, an earlier term or the page cache for a commit."""
+        self.replica.members.change({N1, N2}, {N3})
+        self.node.run()
+        self.assertIsNone(self.attach())
+        self.acknowledge(2)
+        attachment = self.attach()
+        self.assertEqual(
+            [(each.outbound, each.is_voter, each.match) for each in attachment.peers], [(100, True, 2), (-1, False, -1)]
+        )
+        self.assertEqual(
+            (attachment.persisted, attachment.write_caching, attachment.capacity),
+            (2, False, (1 << 20) - self.replica.log.size_bytes),
+        )
+
+    def test_replicas_that_stay_in_python(self):
+        """If this failed, the extension would acknowledge records without a check that only Python makes."""
+        replica, raft = self.replica, self.replica.raft
+        for change in (
+            (replica, "min_durable", 3),
+            (replica, "unusual", True),
+            (replica, "stopped", True),
+            (raft, "quarantine", Position(1, 9)),
+            (raft, "applied_end", START),
+            (raft, "ballot", Ballot(1, N1)),
+            (raft.lead, "target", N2),
+            (self.node.drain.space, "full", True),
+            (self.node.drain, "dirty", {1: replica}),
+        ):
+            self.assertIsNotNone(self.attach())
+            with mock.patch.object(*change):
+                self.assertIsNone(self.attach(), change)
+
+    def test_a_segment_without_a_durable_name(self):
+        """If this failed, a power cut would lose a segment with acknowledged records."""
+        self.replica.roll()
+        self.assertIsNone(self.attach())
+
+    def test_a_follower_needs_a_verified_log(self):
+        """If this failed, the extension would append behind records that the leader lacks."""
+        marker = term_marker(2, 1, 0)
+        self.node.hear(N2, m.Append(2, Position(1, 1), Run((marker,), Position(2, 1), len(marker)), START, 0))
+        self.node.run()
+        self.assertIsNone(self.attach().admission)
+        self.replica.step_down()
+        self.node.hear(N2, m.Heartbeat(2, START, 0))
+        self.node.run()
+        self.assertIsNone(self.attach())
+
+    def test_topics_that_clients_may_not_write_directly(self):
+        """If this failed, a client could write offsets or schedules without their checks."""
+        for name in ("__consumer_offsets", "__schedules.t"):
+            self.setUp(name)
+            self.assertEqual(self.attach().admission, ONLY_SUBMISSIONS)
+
+    def test_changed_rules_reach_the_extension(self):
+        """If this failed, a revoked ACL, an old config or a deleted topic would stay in force."""
+        self.attach()
+        client = self.connect()
+        self.fast_path.prepare()
+        self.assertIsNotNone(client.take_back)
+        self.fast_path.current_rules = object
+        self.topic.configs = {"max.message.bytes": "500", "cleanup.policy": "compact"}
+        self.fast_path.prepare()
+        limits = self.extension.attach.call_args.args[1].admission
+        self.assertEqual((client.take_back, limits.max_batch_bytes, limits.requires_keys), (None, 500, True))
+        self.topic = None
+        self.fast_path.prepare()
+        self.assertEqual(self.partitions.attached, {})
+
+    def test_what_the_extension_may_serve(self):
+        """If this failed, consumers would get uncommitted or deleted records, or read from a doubted leader."""
+        self.node.publish().addErrback(lambda _closed: None)
+        self.node.run()
+        self.partitions.make_readable(self.replica)
+        self.replica.follow_start(1)
+        self.fast_path.prepare()
+        log = self.extension.set_readable.call_args.args[1]
+        self.assertEqual((log.commit, log.segment.log_start, log.segment.end_offset), (1, 1, 2))
+        self.assertEqual(self.extension.set_commit.call_args.args[1:], (1, 1, 1, 2, 2, False))
+        self.replica.doubted = True
+        self.fast_path.prepare()
+        self.extension.set_unreadable.assert_called_once()
+
+    def test_a_deposed_leader_takes_its_clients_back(self):
+        """If this failed, requests would wait in the extension for a commit that never comes."""
+        self.attach()
+        client = self.connect()
+        self.node.hear(N2, m.Heartbeat(2, START, 0))
+        self.assertEqual(self.partitions.attached, {})
+        self.node.run()
+        self.assertEqual(
+            (client.take_back, self.partitions.led, self.extension.set_unreadable.called), (None, {}, True)
+        )
+
+
+class ProgressTests(AttachmentCase):
+    def test_python_syncs_what_the_extension_has_not(self):
+        """If this failed, a record would count as durable without a sync, or never be committed."""
+        self.attach()
+        self.append()
+        self.assertEqual(
+            (self.replica.high_watermark, self.replica.log.persisted.offset, self.replica.log.chain.is_handed_out),
+            (1, 1, False),
+        )
+        self.node.run()
+        self.assertEqual((self.replica.high_watermark, self.replica.log.persisted.offset), (2, 2))
+
+    def test_deferred_batches_of_a_detached_replica(self):
+        """If this failed, records that wait for a frame would never be synced."""
+        self.attach()
+        self.append(is_deferred=True)
+        self.node.run()
+        self.assertEqual(self.replica.high_watermark, 1)
+        self.extension.detach.return_value = True
+        self.extension.deferred_entries.return_value = DeferredEntries(table=ENTRY.pack(1, *[0] * 7), data=b"")
+        self.wait(deferred_bytes=1)
+        self.node.run()
+        self.assertEqual((self.replica.high_watermark, self.extension.deferred_synced.called), (2, False))
+
+    def test_a_submitted_batch(self):
+        """If this failed, an offset commit would be lost, or never acknowledged."""
+        self.attach()
+        done = self.node.publish()
+        self.node.run()
+        self.assertNoResult(done)
+        self.append(persisted=2, commit=2)
+        self.assertEqual((self.successResultOf(done), self.replica.log.persisted.offset), (1, 2))
+        done = self.node.publish()
+        self.fast_path.detach(self.replica)
+        self.acknowledge(3)
+        self.assertEqual(self.successResultOf(done), 2)
+
+    def test_cached_writes_are_synced_later(self):
+        """If this failed, a checkpoint would cover records that are only in the page cache."""
+        self.replica.caching = True
+        self.assertTrue(self.attach().write_caching)
+        self.append(persisted=2, commit=2)
+        self.assertEqual((self.replica.log.persisted.offset, self.replica.log.chain.is_handed_out), (1, False))
+        self.node.drain.sync_cached()
+        self.assertEqual(self.replica.log.persisted.offset, 2)
+
+    def test_a_failed_write(self):
+        """If this failed, a full disk would end the node or lose a replicated batch, or a failed disk would be
+        ignored."""
+        self.attach()
+        self.node.drain.space.ran_out = Mock()
+        self.progress(write_errno=errno.ENOSPC, unwritten=data(1, 1))
+        self.assertEqual((self.replica.short, self.node.drain.space.ran_out.called), (True, True))
+        self.acknowledge(2)
+        self.assertEqual((self.replica.high_watermark, self.node.failures), (2, []))
+        self.attach()
+        self.progress(write_errno=errno.EIO, end_offset=2)
+        self.assertEqual((len(self.flushLoggedErrors(OSError)), self.fast_path.stopped), (1, True))
+
+    def test_a_failed_sync_completes_no_marker(self):
+        """If this failed, a node would go on acknowledging after its disk has failed."""
+        done = Mock()
+        for number, error in enumerate((0, errno.EIO)):
+            self.partitions.markers.request(1, b"", done, self.fail)
+            self.wait(markers=[(number, True)], fatal_errno=error)
+        self.flushLoggedErrors(OSError)
+        self.assertEqual((done.call_count, self.syncs.failed.errno, self.node.drain.stopped), (1, errno.EIO, True))
+
+    def test_impossible_progress_ends_the_node(self):
+        """If this failed, a bug in the extension would corrupt the log's state silently."""
+        for wrong in ({"commit": 2}, {"last_position": 0}, {"journaled_size": 9999}):
+            self.setUp()
+            self.attach()
+            self.append(**wrong)
+            self.flushLoggedErrors(InvariantBroken)
+            self.assertEqual([type(each) for each in self.node.failures], [InvariantBroken], wrong)
