@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.testing import directories
 from nebula.testing.directories import OWNER, new_directory, remove_directory
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -54,6 +57,7 @@ class DirectoryTests(SynchronousTestCase):
         remove_directory(str(made))
         self.assertEqual((made.exists(), (elsewhere / "kept").exists()), (False, True))
 
+    @in_tier("gate")
     def test_removed_at_the_end(self) -> None:
         """Broken: the last cluster of each test run stays, with a traceback."""
         temporary = Path(self.mktemp()).absolute()
@@ -62,6 +66,7 @@ class DirectoryTests(SynchronousTestCase):
         ran = subprocess.run([sys.executable, "-c", LAST], env=environ, capture_output=True, text=True)
         self.assertEqual((ran.stderr, list(temporary.iterdir())), ("", []))
 
+    @in_tier("gate")
     def test_killed(self) -> None:
         """Broken: each test run that is killed would leave some megabytes for ever,
         or lose the data of one that runs beside it."""
@@ -76,3 +81,21 @@ class DirectoryTests(SynchronousTestCase):
         killed.wait()
         _next, new = self.begin(str(temporary))
         self.assertEqual(set(temporary.iterdir()), {foreign, used, new})
+
+    def test_only_abandoned_directories_are_removed(self) -> None:
+        """If this failed, a test run would delete a running cluster's data, or files that are not Nebula's."""
+        temporary = Path(self.mktemp()).absolute()
+        for name in ("nebula-abandoned", "nebula-without-owner", "nebula-link", "foreign"):
+            (temporary / name).mkdir(parents=True)
+        for name in ("nebula-abandoned", "foreign"):
+            (temporary / name / OWNER).touch()
+        (temporary / "nebula-link" / OWNER).symlink_to(temporary / "foreign" / OWNER)
+        self.patch(tempfile, "tempdir", str(temporary))
+        expected = set(temporary.iterdir())
+        for user, removed in ((os.getuid() + 1, set()), (os.getuid(), {temporary / "nebula-abandoned"})):
+            self.patch(os, "getuid", lambda user=user: user)
+            directories._remove_abandoned.cache_clear()
+            made = new_directory()
+            self.addCleanup(remove_directory, made)
+            expected.add(Path(made))
+            self.assertEqual((set(temporary.iterdir()), len(directories.owner_of(made))), (expected - removed, 1))

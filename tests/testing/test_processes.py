@@ -10,12 +10,13 @@ from threading import Thread
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ClusterFailed, ProcessCluster
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 
 class ProcessClusterCase(SynchronousTestCase):
-    """The fixture of `ProcessClusterTests`, here and in the long suite."""
+    """The fixture of `ProcessClusterTests`, here and in `test_node_commands.py`."""
 
     def live(self, forked: bool) -> None:
         """Start, publish, kill, restart, read, stop."""
@@ -45,6 +46,7 @@ class ProcessClusterTests(ProcessClusterCase):
         ):
             pass
 
+    @in_tier("gate")
     def test_forks(self) -> None:
         """If this failed, nodes that start as forks would behave otherwise than those of users,
         or not start beside threads."""

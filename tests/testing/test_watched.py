@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.watched import NodeEnded, WatchedCluster
 
-TIER = "quick"
+TIER = "gate"
 
 
 class WatchedTests(SynchronousTestCase):

@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.files import SimulatedFiles
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -73,6 +74,7 @@ class Caller:
                 continue
 
 
+@in_tier("gate")
 class LinuxTests(SynchronousTestCase):
     """The same calls, here and there."""
 

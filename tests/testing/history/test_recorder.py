@@ -151,3 +151,54 @@ class RecorderTests(SynchronousTestCase):
         group.ask("m", 0)
         group.committed("m", 0, 2)
         self.assertEqual(self.rules(), ["missed"])
+
+    def test_nothing_counts_after_the_deletion_of_a_topic(self) -> None:
+        """If this failed, responses about a new topic would be violations of the old one."""
+        self.write(2)
+        observer, group = self.topic.observer("o", 0), self.topic.group("g")
+        observer.ask()
+        self.topic.end()
+        self.write(1)
+        observer.ends(0)
+        group.committed("m", 0, 2)
+        self.assertEqual(self.rules(), [])
+
+    def test_a_reader_misses_its_first_and_last_record(self) -> None:
+        """If this failed, only gaps between two records would be found."""
+        self.write(3)
+        reader = self.topic.reader("r", 0, 0)
+        reader.got(1, "a", 1)
+        reader.finished()
+        self.topic.reader("at the end", 0, 3).finished()
+        self.assertEqual([(each.rule, each.offset) for each in self.history.judge()], [("skipped", 0), ("unseen", 2)])
+
+    def test_late_responses_lower_no_bound(self) -> None:
+        """If this failed, responses that threads record out of order would hide a violation, or invent one."""
+        numbers = [self.writer.send(self.topic) for _ in range(3)]
+        for number in reversed(numbers):
+            self.writer.stored(number, 0, number)
+            self.topic.trim(0, number)
+            self.topic.trimmed(0, number)
+        self.topic.read_back(0, 1, 2, self.records(1, 3))
+        self.assertEqual(self.rules(), ["went back", "went back"])
+
+    def test_an_acknowledged_tombstone_excuses_no_later_loss(self) -> None:
+        """If this failed, a key that was deleted once could lose its newest record unnoticed."""
+        self.topic.compacted = True
+        for offset, (key, tombstone) in enumerate(((None, False), (b"k", True), (b"k", False))):
+            self.writer.stored(self.writer.send(self.topic, key, tombstone=tombstone), 0, offset)
+        self.writer.send(self.topic, b"k")
+        self.topic.read_back(0, 0, 3, [])
+        self.assertEqual([(each.rule, each.offset) for each in self.history.judge()], [("lost", 2)])
+
+    def test_retention_may_follow_a_reset_or_an_unanswered_commit(self) -> None:
+        """If this failed, retention would be blamed for records that a group has given up."""
+        self.topic.retained = True
+        groups = {name: self.topic.group(name) for name in ("reset", "unanswered", "behind")}
+        for group in groups.values():
+            group.reset(0, 1)
+        groups["reset"].reset(0, 3)
+        for offset in (3, 2):
+            groups["unanswered"].commits(0, offset)
+        self.topic.read_back(0, 3, 3, [])
+        self.assertEqual([each.what.split()[1] for each in self.history.judge()], ["behind"])

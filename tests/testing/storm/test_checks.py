@@ -1,0 +1,314 @@
+"""The checks of a storm: logs, files, exits, operations, diagnoses, and the results of its programs."""
+
+import json
+import signal
+from contextlib import nullcontext
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
+
+from nebula.errors.client import TimedOut, TransactionAborted
+from nebula.model import TopicPartition
+from nebula.storage.layout import LogLayout
+from nebula.testing.history.tasks import RecordedTasks
+from nebula.testing.history.transactions import RecordedTransactions
+from nebula.testing.processes import ClusterFailed
+from nebula.testing.storm import (
+    copiers,
+    diagnosis,
+    disk_faults,
+    faults,
+    new_queues,
+    nodes,
+    queue_users,
+    storm,
+    transactors,
+)
+from nebula.testing.storm.awaited import finished
+from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
+from tests.testing.storm.scripted_world import WorldCase, rules
+
+TIER = "quick"
+
+
+def rounds(count):
+    """A `stop` event that lets a thread's loop run `count` times."""
+    answers = iter([False] * count)
+    return SimpleNamespace(wait=lambda _seconds: next(answers, True))
+
+
+class NodeTests(WorldCase):
+    def test_log_lines_and_the_faults_that_excuse_them(self):
+        """If this failed, a fault would excuse an error that it does not explain."""
+        for line, excuses in (
+            ("started", "none disk partial unfit both"),
+            ('"level": "error"', ""),
+            ('"level":"critical"', ""),
+            ("NEB-1301", "disk partial both"),
+            ("NEB-1302", ""),
+            ("NEB-1320", "disk partial unfit both"),
+            ('"level": "error" NEB-1201', "partial both"),
+            ("NEB-1301 Traceback", ""),
+            ("NEB-1320 Unhandled", ""),
+            ("event-loop stall: x sampled 6 times", "none disk partial unfit both"),
+            ("event-loop stall: x sampled 7 times", "both"),
+        ):
+            self.cluster.logs["n3"] = f"1 {line}\n2 {line}"
+            for kind in ("none", "disk", "partial", "unfit", "both"):
+                flags = kind in ("disk", "both"), kind in ("partial", "both"), kind == "unfit"
+                found = rules(nodes.from_logs(self.cluster, *flags))
+                self.assertEqual(found, [] if kind in excuses else ["log"], (line, kind))
+
+    def replica(self, values, name="7-t-0", start=0, corruptions=()):
+        """The files of a log with one batch for each letter, all with the same key. "-" is a marker."""
+        headers = [SimpleNamespace(base_offset=at, crc=each, is_control=each == "-") for at, each in enumerate(values)]
+        return SimpleNamespace(
+            name=name,
+            directory=self.directory,
+            corruptions=corruptions,
+            start=SimpleNamespace(log_start=start, position=SimpleNamespace(offset=0)),
+            batches=lambda check: [(None, SimpleNamespace(header=each)) for each in headers if check],
+            records=[SimpleNamespace(key=b"k", offset=at, value=each.encode()) for at, each in enumerate(values)],
+        )
+
+    def compare(self, *replicas, owners=("n1", "n2", "n3")):
+        self.patch(nodes, "find_partitions", Mock(side_effect=[*([each] for each in replicas), [], []]))
+        self.patch(nodes, "raw_records", lambda files, start: files.records[start:])
+        return rules(nodes.from_files(self.cluster, {"t-0": owners}))
+
+    def test_replicas_are_compared(self):
+        """If this failed, a storm would pass with diverged, corrupt or leftover replicas."""
+        replica, whole = self.replica, self.replica("ab")
+        for other, expected in (
+            (replica("ab-"), []),
+            (replica("xb", start=1), []),
+            *((replica(values), ["replicas differ"]) for values in ("xb", "a", "abc")),
+            (replica("ab", corruptions=[Mock()]), ["damaged"]),
+            (replica("x", "8-deleted-0"), ["left over"]),
+            (replica("x", "0-controller"), []),
+            (replica("x", "1-__consumer_offsets-0"), []),
+        ):
+            self.assertEqual(self.compare(whole, whole, other), expected, other)
+        self.assertEqual(self.compare(whole, replica("x"), owners=["n1"]), ["left over"])
+        Path(LogLayout(self.directory).cleaning).touch()
+        self.assertEqual([self.compare(whole, replica(values)) for values in ("xb", "ax")], [[], ["replicas differ"]])
+
+    def test_the_watch_reports_nodes_that_end_without_a_fault(self):
+        """If this failed, a crash would go unnoticed, or a killed node would be restarted during its fault."""
+        watch = nodes.NodeWatch(self.cluster, self.world.atlas)
+        watch.stop = rounds(1)
+        self.world.atlas.take_this("n1")
+        for name in ("n1", "n2"):
+            self.cluster.stop(name)
+        watch.run()
+        self.assertEqual(([each.where for each in watch.ended], self.cluster.spawned), (["n2"], ["n2"]))
+        self.assertFalse(self.world.atlas.has("n2"))
+
+    def test_exit_statuses_during_faults(self):
+        """If this failed, a fault would hide a crash or a wrong exit status."""
+        for kind, earlier, at_stop, count in (
+            ("kill", None, 0, 0),
+            ("kill", 0, 0, 1),
+            ("freeze", 0, 0, 1),
+            ("upgrade", None, 0, 0),
+            ("upgrade", None, 1, 1),
+            ("restart", None, 0, 0),
+            ("restart", None, 1, 1),
+            ("dead-disk", 5, 0, 0),
+            ("dead-disk", None, 0, 0),
+            ("dead-disk", 0, 0, 1),
+        ):
+            self.new_world()
+            self.cluster.images = dict.fromkeys(self.cluster.names, Mock())
+            for process in self.cluster.processes.values():
+                process.returncode, process.statuses[signal.SIGTERM] = earlier, at_stop
+            if kind == "restart":
+                finished(storm.restart(self.world, Random(1)))
+            else:
+                self.assertTrue(faults.play(self.world, kind, Random(1)))
+            [name] = self.cluster.spawned
+            self.assertEqual((len(self.world.exits), self.world.atlas.has(name)), (count, False), kind)
+
+    def test_a_disk_is_wiped_only_if_the_others_have_all_records(self):
+        """If this failed, a storm would destroy the last copy of a record, and blame the cluster."""
+        wiped = []
+        self.cluster.wipe, self.cluster.unready = wiped.append, {"n3"}
+        self.assertRaises(ClusterFailed, disk_faults.wipe(self.world, ["n1"], None).__enter__)
+        with disk_faults.wipe(self.world, ["n3"], None):
+            self.assertEqual((wiped, self.cluster.spawned), (["n3"], ["n1"]))
+
+    def test_operations_may_fail_only_amid_faults_or_deletions(self):
+        """If this failed, an operation could fail on a healthy cluster without failing the storm."""
+        timeline, live, deleted = self.world.timeline, self.add_topic(), self.add_topic()
+        self.world.topics.end(deleted)
+        for kind, topic in (("plain", None), ("live", live), ("deleted", deleted), ("fault", live)):
+            with timeline.doing(kind, "t", topic) as operation:
+                if kind == "fault":
+                    self.world.atlas.take_this("n1")
+                raise TimedOut
+            self.assertFalse(operation.done)
+        failed = [each.split()[0] for each in timeline.failed]
+        self.assertEqual((failed, timeline.undecided, timeline.done), (["plain", "live"], {"fault": 1}, {}))
+
+    def test_only_retention_and_compaction_excuse_missing_records(self):
+        """If this failed, the checker would accept a loss in an ordinary topic."""
+        for configs, expected in (
+            ({"cleanup.policy": "delete"}, (False, False)),
+            ({"retention.ms": "1"}, (True, False)),
+            ({"retention.bytes": "1"}, (True, False)),
+            ({"cleanup.policy": "compact"}, (False, True)),
+        ):
+            topic = self.add_topic(configs)
+            topic.configure({"segment.ms": "1"})
+            self.assertEqual((topic.recorded.retained, topic.recorded.compacted), expected)
+
+
+def row(status, text="", node="", check=""):
+    """A finding of `doctor`."""
+    return {"status": status, "text": text, "node": node, "check": check}
+
+
+class DiagnosisTests(WorldCase):
+    NAMED = row("warn", "Its Disk hangs", "n1")
+
+    def diagnose(self, *findings, works=lambda: True, unready=("n1",)):
+        """Check a fault of n1's disk. While time passes, the probe's rounds succeed if `works`."""
+        self.new_world()
+        probe = diagnosis.ClientProbe(self.world)
+
+        def sleep(_seconds):
+            self.time.now += 4
+            if works():
+                probe.began_at = probe.ended_at = self.time.now
+            self.time.now += 1
+
+        def run(*_command, **_options):
+            sleep(5)
+            return SimpleNamespace(stdout=json.dumps(findings))
+
+        self.time.sleep, self.cluster.unready = sleep, unready
+        self.patch(diagnosis, "subprocess", SimpleNamespace(run=run))
+        checks = Diagnosis(self.world, "hung-sync", ["n1"], Symptoms("disk", unready=True))
+        checks._probe = probe
+        checks.check(Random(1))
+        return set(rules(self.world.violations))
+
+    def test_the_fault_and_its_node_must_be_named(self):
+        """If this failed, a storm would accept a diagnosis of another node or cause, or a hidden one."""
+        self.assertEqual(self.diagnose(self.NAMED), set())
+        self.assertEqual(self.diagnose(self.NAMED, unready=()), {"not diagnosed"})
+        for change in ({"node": "n11"}, {"text": "Its clock is wrong"}, {"status": "ok"}):
+            self.assertEqual(self.diagnose(self.NAMED | change), {"not diagnosed"})
+
+    def test_clients_that_fail(self):
+        """If this failed, a storm would pass without progress, or with a `doctor` that denies an outage."""
+        self.assertEqual(self.diagnose(self.NAMED, works=bool), {"no progress"})
+        for verdict in (row("ok"), row("warn", "Everything works, but")):
+            self.assertEqual(self.diagnose(verdict, self.NAMED, works=bool), {"no progress", "false health"})
+        once = iter([True])
+        self.assertEqual(self.diagnose(self.NAMED, works=lambda: next(once, False)), {"no progress"})
+
+    def test_a_node_that_is_called_safe_is_killed(self):
+        """If this failed, a wrong "safe to stop" would go unnoticed."""
+        stopping = [row(status, "", node, "stopping") for node, status in (("n1", "ok"), ("n2", "bad"), ("n3", "ok"))]
+        for needed, expected in (("n2", set()), ("n3", {"not safe to stop"})):
+            found = self.diagnose(self.NAMED, *stopping, works=lambda n=needed: not self.cluster.processes[n].poll())
+            self.assertEqual((found, self.cluster.spawned, self.world.atlas.has("n3")), (expected, ["n3"], False))
+
+
+def records(*keys):
+    return [SimpleNamespace(key=key) for key in keys]
+
+
+class ProgramTests(WorldCase):
+    def without_threads(self, *classes):
+        """Threads of these classes never start, and never end."""
+        for each in classes:
+            self.enterContext(patch.multiple(each, start=Mock(), join=Mock(), is_alive=Mock(return_value=True)))
+
+    def test_the_last_worker_of_a_queue(self):
+        """If this failed, a queue could lose, repeat or hold a task unnoticed."""
+        for keys, lags, error, expected in (
+            ([b"new"], [0, 0], None, []),
+            ([], [0, 0], None, ["left undone"]),
+            ([b"new", b"done"], [0, 0], None, ["done again"]),
+            ([b"new"], [0, 1], None, ["held for ever", "done again"]),
+            ([b"new"], [0], TimedOut, ["held for ever"]),
+        ):
+            queue = queue_users.StormQueue(1, "", Random)
+            queue.tasks.stored([b"new", b"done"])
+            queue.tasks.accepted([b"done"])
+            consumer = Mock(poll=lambda timeout, keys=keys: self.time.sleep(60) or records(*keys))
+            consumer.commit.side_effect = error
+            self.client.consume.return_value = nullcontext(consumer)
+            self.client.group_lag.return_value = [SimpleNamespace(partition=n, lag=lag) for n, lag in enumerate(lags)]
+            self.assertEqual(rules(queue.judge(self.world)), expected)
+
+    def test_only_acknowledged_tasks_must_be_done(self):
+        """If this failed, the checker would expect no task, or one that was never stored."""
+        self.patch(queue_users, "NebulaClient", SimpleNamespace(at=lambda _address: nullcontext(self.client)))
+        for error, expected in ((None, ["left undone"]), (TimedOut, [])):
+            tasks, self.client.publish_many.side_effect = RecordedTasks(), error
+            writer = queue_users.TaskWriting("", "t", tasks, Random(1))
+            writer.stop = rounds(1)
+            with self.assertLogs(queue_users.log) if error else nullcontext():
+                writer.run()
+            self.assertEqual((rules(tasks.judge({})), tasks.open), (expected, not error))
+
+    def test_outcomes_of_transactions(self):
+        """If this failed, a commit with an unknown result would count as aborted, or an aborted one as committed."""
+        self.patch(transactors, "NebulaClient", SimpleNamespace(at=lambda *_address, **_settings: self.client))
+        self.patch(transactors, "log", Mock())
+        self.client.transaction = nullcontext
+        for draw, error, expected in (
+            (0, None, True),
+            (0, TransactionAborted, False),
+            (0, TimedOut, None),
+            (1, None, False),
+            (1, TimedOut, False),
+        ):
+            recorded, self.client.publish_later.side_effect = RecordedTransactions(), error
+            dice = SimpleNamespace(random=lambda draw=draw: draw, choice=min, randrange=int)
+            program = transactors.Transacting("w", "nebula", "", recorded, dice)
+            program.stop = rounds(1)
+            program.run()
+            self.assertEqual(list(recorded.outcomes.values()), [expected])
+
+    def test_transactions_are_read_back(self):
+        """If this failed, a torn or open transaction, or a read of an aborted one, would pass."""
+        ledger = transactors.StormLedger([], "", Random)
+        ledger.recorded.begins(b"t", range(transactors.PARTITIONS))
+        ledger.recorded.ended(b"t", True)
+        self.client.consume.return_value = nullcontext(records(b"t"))
+        self.client.open_transactions.side_effect = [Mock(partitions=[])], []
+        self.assertEqual(ledger.judge(self.world), [])
+        ledger._reader.seen.add(b"aborted")
+        self.client.consume.return_value = nullcontext([])
+        self.client.open_transactions = Mock(return_value=[Mock(partitions=[])])
+        self.assertEqual(rules(ledger.judge(self.world)), ["torn", "torn", "left open"])
+
+    def test_a_copy_is_compared_with_its_source(self):
+        """If this failed, an exactly-once copy could repeat a record unnoticed."""
+        self.without_threads(copiers.Copying)
+        self.client.publish.return_value, self.client.open_transactions.return_value = {"offset": 7}, []
+        self.client.group_offsets.return_value = {TopicPartition("t", n): 8 for n in range(copiers.PARTITIONS)}
+        topics = {copiers.SOURCE: [b"a"], "copy-by-nebula": [b"a"], "copy-by-librdkafka": [b"a", b"a"]}
+        self.client.consume = lambda topic, **_options: nullcontext(records(*topics[topic]))
+        [found] = copiers.StormCopies(["nebula", "librdkafka"], "", Random).judge(self.world)
+        self.assertEqual((found.rule, found.where), ("not exactly once", "copy-by-librdkafka"))
+
+    def test_programs_that_hang(self):
+        """If this failed, a storm would pass although an application never ends."""
+        self.without_threads(queue_users.TaskWriting, queue_users.TaskWorking, new_queues.SoleMember)
+        self.without_threads(transactors.CommittedReading)
+        queues = new_queues.NewQueues()
+        queues.begin(self.world)
+        for programs, count in (
+            (queues, 1),
+            (queue_users.StormQueue(1, "", Random), 2),
+            (transactors.StormLedger([], "", Random), 1),
+            (copiers.StormCopies([], "", Random), 1),
+        ):
+            self.assertEqual(rules(programs.rest()), ["program hangs"] * count)
+        self.assertEqual(rules(queues.judge(self.world)), ["left undone"])

@@ -1,0 +1,167 @@
+"""The faults, runs and clock of a real `Broker`, without processes and without waiting."""
+
+import logging
+import os
+from datetime import timedelta
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.errors.client import ClientClosed, ClientError
+from nebula.model import StartRefused
+from nebula.testing import Broker, clock, record_ages, threaded
+from nebula.testing.consumed import NotConsumed
+from nebula.testing.faults import runs
+from nebula.testing.faults.kinds import FaultNotInjected
+from nebula.testing.faults.runs import FaultRun
+from nebula.testing.faults.search import parse_faults
+from nebula.testing.processes import ClusterFailed
+from nebula.testing.storm.awaited import finished
+from tests.testing.manual_time import ManualTime
+
+TIER = "quick"
+
+
+class BrokerTests(SynchronousTestCase):
+    def setUp(self):
+        self.running = []  # a run must not reach the brokers that other tests share
+        for module in (runs, threaded):
+            self.patch(module, "RUNNING_BROKERS", self.running)
+        self.patch(FaultRun, "current", None)
+        self.patch(threaded, "Application", Mock(side_effect=self.new_application))
+
+    def new_application(self, *_arguments, env):
+        return Mock(env=env, has_connection=lambda _connection: False)
+
+    def start(self, **settings):
+        broker = Broker(offsets_partitions=1, **settings).start()
+        self.addCleanup(broker.stop)
+        client = broker.client(fetch_max_wait=0.05)
+        client.create_topic("t", 1)
+        return broker, client
+
+    def test_the_end_checks_faults_and_leaves_nothing(self):
+        """If this failed, a test would pass without its fault, or leave data, clients or applications behind."""
+        broker, client = self.start()
+        client.publish("t", None, "on the fast path")
+        broker.fail_publish("t")
+        self.assertRaises(ClientError, client.publish, "t", None, "a")
+        broker.check_faults()
+        application = broker.start_application(["program"], env={"OWN": "1"})
+        self.assertEqual((application.env["KAFKA_BOOTSTRAP_SERVERS"], application.env["OWN"]), (broker.bootstrap, "1"))
+        second = Broker(base=broker.cluster.base)
+        self.assertRaises(StartRefused, second.start)
+        broker.lose_ack("misspelled")
+        broker.__exit__(KeyError, KeyError(), None)
+        self.assertRaisesRegex(FaultNotInjected, "topic misspelled", broker.__exit__, None, None, None)
+        broker.check_faults()
+        application.stop.assert_called_once()
+        self.assertRaises(ClientClosed, client.topics)
+        self.assertRaises(ClusterFailed, broker.restart)
+        self.assertEqual([each for each in (broker, second) if os.path.exists(each.cluster.directory)], [])
+        self.assertEqual(self.running, [])
+
+    def test_elections_and_restarts_keep_data_and_faults(self):
+        """If this failed, these faults would do nothing, or a directory that the caller owns would be deleted."""
+        directory = os.path.abspath(self.mktemp())
+        broker, client = self.start(directory=directory)
+        client.publish("t", None, "a")
+        client.create_topic("u", 1)
+        client.publish("u", None, "a")
+        node = broker.cluster.node
+        replicas = [node.replicas.by_name[topic, 0] for topic in "tu"]
+        before = [each.term for each in replicas]
+        self.assertRaises(ValueError, broker.move_leader, "missing")
+        for topic in "t*":
+            broker.move_leader(topic)
+        self.assertEqual([each.serving and each.term for each in replicas], [before[0] + 2, before[1] + 1])
+        broker.fail_publish("t")
+        broker.restart()
+        self.assertIsNot(broker.cluster.node, node)
+        self.assertRaises(ClientError, broker.client().publish, "t", None, "b")
+        self.assertEqual(broker.client().publish("t", None, "c")["offset"], 1)
+        broker.stop()
+        self.assertEqual(os.listdir(directory), ["data_n1"])
+
+    def test_a_run_removes_only_its_own_faults_and_data(self):
+        """If this failed, one run would disturb the next, or delete the topics of a shared fixture."""
+        first = FaultRun(required=parse_faults('fail_publish("t"); lose_ack("unused")'))
+        first.begin()
+        broker, client = self.start()
+        self.assertRaises(ClientError, client.publish, "t", None, "a")
+        client.reset_group("kept", "t", "earliest")
+        kept = broker.start_application(["program"])
+        broker.check_faults()
+        self.assertRaises(FaultNotInjected, first.check_required)
+        broker.lose_ack("own")
+        first.end()
+        self.assertRaises(FaultNotInjected, broker.check_faults)
+
+        second = FaultRun(parse_faults('fail_publish("t"); refuse(600, "t"); fail_publish("t")'))
+        second.begin()
+        client.create_topic("added", 1)
+        client.reset_group("added", "t", "earliest")
+        added = broker.start_application(["program"])
+        self.assertRaises(ClientError, client.publish, "t", None, "a")
+        broker.lose_ack("prevented by a drawn fault")
+        broker.check_faults()
+        broker.fail_publish("t")
+        second.end()
+        second.clean_up()
+        self.assertEqual([len(run.injected) for run in (first, second)], [1, 1])
+        self.assertEqual([each.api for each in first.traffic.requests].count("Produce"), 1)
+        self.assertEqual((client.topics(), [each.name for each in client.groups()]), (["t"], ["kept"]))
+        self.assertEqual((kept.stop.called, kept.failures, added.stop.called), (False, 0, True))
+        self.assertEqual(client.publish("t", None, "a")["offset"], 0)
+        self.assertRaises(NotConsumed, broker.wait_until_consumed, "kept", timeout=0)
+
+    def test_an_advance_applies_retention_schedules_and_delays(self):
+        """If this failed, `advance` would return before its effects, or records would expire at the wrong age."""
+        broker, client = self.start()
+
+        def after(days):
+            broker.advance(days=days)
+            return [each.text() for each in client.consume("t", until_end=True)]
+
+        client.publish("t", None, "old")
+        self.assertEqual(after(8), [])
+        client.publish("t", None, "new")
+        client.publish("t", None, "due", at=timedelta(days=2))
+        self.patch(logging.getLogger("nebula.client"), "disabled", True)  # it warns of the backlog
+        with client.consume("t", group="g", protocol="share", offset="earliest", timeout=30) as jobs:
+            jobs.release(next(jobs), delay=3600)
+            self.assertEqual((after(1), next(jobs).deliveries), (["new"], 2))
+            jobs.commit()
+        self.assertEqual(after(2), ["new", "due"])
+
+
+class ClockTests(SynchronousTestCase):
+    def test_durations(self):
+        """If this failed, the clock would advance by a wrong time, or go back."""
+        self.assertEqual(clock.total_seconds(timedelta(seconds=5), days=1, hours=1, minutes=1, seconds=1), 90_066)
+        self.assertEqual([clock.total_seconds(None, days=days) / 86_400 for days in (0, 36_500)], [0, 36_500])
+        self.assertRaises(ValueError, clock.total_seconds, 5)
+        for days in (-1, 36_501, "1", True, float("nan")):
+            self.assertRaises(ValueError, clock.total_seconds, None, days=days)
+
+    def test_a_wait_that_expires_fails(self):
+        """If this failed, `advance` and `move_leader` would return although nothing has happened."""
+        self.patch(clock, "PATIENT_S", -1)
+        self.assertRaises(ClusterFailed, finished, clock.until(None, "never", bool))
+
+    def test_timestamps_by_the_brokers_clock(self):
+        """If this failed, retention would delete a record too early or too late after an advance."""
+
+        def node(end):
+            log = SimpleNamespace(end=lambda: SimpleNamespace(offset=end))
+            return SimpleNamespace(replicas=SimpleNamespace(groups={1: SimpleNamespace(log=log)}))
+
+        time, advances = ManualTime(self, record_ages), record_ages.ClockAdvances()
+        for at_s, end, ahead_s in ((10, 2, 100), (20, 4, 300)):
+            time.now = at_s
+            advances.add([node(end), node(0)], ahead_s)
+        time.now = 200
+        for offset, stamp_s, expected_s in ((1, 5, 5), (2, 15, 115), (3, 115, 115), (4, 25, 325), (4, 250, 320)):
+            self.assertEqual(advances.by_brokers_clock(1, offset, stamp_s * 1000), expected_s * 1000)
+        self.assertEqual(advances.by_brokers_clock(1, 4, -1), -1)
