@@ -31,6 +31,7 @@ from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker
 from tests.broker.mirrors.test_old_sources import message_set
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -75,7 +76,7 @@ def records(client: NebulaClient, topic: str) -> dict:
 
 
 class BackupCase(SynchronousTestCase):
-    """The fixture of `BackupTests`, here and in the long suite."""
+    """The fixture of `BackupTests`, here and in other modules."""
 
     def setUp(self):
         self.directory = mkdtemp()
@@ -101,6 +102,7 @@ class BackupTests(BackupCase):
         self.assertIn("quotas are not backed up", " ".join(making.notes))
         self.assertEqual(choose_catalog(self.place, None).records, 100)
 
+    @in_tier("gate")
     def test_a_topic_is_recreated(self):
         """Broken: a backup would have records of the new topic,
         with the configs and group offsets of the deleted one."""
@@ -116,6 +118,7 @@ class BackupTests(BackupCase):
         self.assertEqual(catalog.incomplete, [["", "topic orders (it was recreated during the backup)"]])
         self.assertEqual(back_up(self.client, self.place).catalog.records, 300)
 
+    @in_tier("gate")
     def test_a_failover_to_another_cluster(self):
         """Broken: this backup and all later ones would have the records of a namesake in the other cluster."""
         self.fill("orders", 100)
@@ -182,6 +185,7 @@ class BackupTests(BackupCase):
             self.assertEqual(list(making.catalog.topics), topics)
             self.assertEqual("may not describe all topics" in " ".join(making.notes), is_warned, rule)
 
+    @in_tier("gate")
     def test_topics_without_ids(self):
         """Broken: a backup of Kafka before 2.8 would put the records of all topics into one folder,
         and could not be restored."""
@@ -255,6 +259,7 @@ class BackupTests(BackupCase):
                 for topic in ("orders", "emptied"):
                     client.delete_topic(topic)
 
+    @in_tier("gate")
     def test_only_what_is_new(self):
         """Broken: a nightly backup would copy everything each time, or an older moment could not be restored."""
         self.fill("orders")
@@ -271,6 +276,7 @@ class BackupTests(BackupCase):
         self.assertEqual(len(new), 2)  # the record, and the catalog
         self.assertEqual(before, {name: self.place.read(name) for name in before})
 
+    @in_tier("gate")
     def test_disks_that_fill_up(self):
         """Broken: a restoration ends with an error about sequences,
         because a majority has no room for what was sent last."""
@@ -308,6 +314,7 @@ class BackupTests(BackupCase):
         self.assertEqual(records(self.client, "before"), records(self.client, "orders"))
         self.assertEqual(self.client.topic_configs("before")["cleanup.policy"].value, "compact")
 
+    @in_tier("gate")
     def test_fewer_topics_than_before(self):
         """If this failed, a backup of one topic would replace that of all in the same place without a warning."""
         for topic in ("a", "b"):
@@ -316,11 +323,13 @@ class BackupTests(BackupCase):
         self.assertIn("such as b.", back_up(self.client, self.place, ["a"]).notes[0])
         self.assertEqual(back_up(self.client, self.place, ["a"]).notes, [])
 
+    @in_tier("gate")
     def test_another_cluster(self):
         """Broken: two clusters would mix their records in one place."""
         back_up(self.client, self.place)
         self.assertIn("another cluster", str(self.assertRaises(BackupFailed, back_up, self.other, self.place)))
 
+    @in_tier("gate")
     def test_damage(self):
         """Broken: a damaged backup would be found when it is needed."""
         self.fill("orders")
@@ -361,6 +370,7 @@ class BackupTests(BackupCase):
         self.assertEqual(nebula("backup", "restore", str(path), "-b", self.new.bootstrap).code, 0)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 
+    @in_tier("gate")
     def test_compacted_topics_are_copied_anew(self):
         """Broken: a key comes back whose deletion was compacted away between two backups; or each backup copies all."""
         self.fill("users", 100, **{"cleanup.policy": "compact"})
@@ -423,6 +433,7 @@ class BackupTests(BackupCase):
         self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
         self.other.publish("orders", "k", "open")
 
+    @in_tier("gate")
     def test_interrupted_while_topics_are_opened(self):
         """Broken: the command cannot be typed again, for the cluster has some of the topics,
         and the others stay closed."""

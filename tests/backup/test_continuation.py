@@ -6,6 +6,8 @@ from functools import partial
 
 from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
+from nebula.backup.chunk_files import ChunkName
+from nebula.backup.continuation import has_last_records
 from nebula.backup.making import choose_catalog, made_at, thin_out
 from nebula.cluster.configs import RESTORING
 from nebula.errors.client import (
@@ -13,7 +15,8 @@ from nebula.errors.client import (
     NotLeader,
     TimedOut,
 )
-from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, before
+from nebula.records.record import build_batch
+from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, before
 
 TIER = "quick"
 
@@ -137,6 +140,36 @@ class HistoryTests(MemoryCase):
         self.old.known.clear()
         self.old.create_topic("t").write("stuvwxyz")
         self.assertEqual((self.back_up().left, self.restored()), (8, "stuvwxyz"))
+
+    def test_the_comparison_of_last_records(self):
+        """If this failed, records that may have been compacted would count as proof of one history or of two."""
+        chunk, intact = ChunkName("ab", 0, 0, 4), dict(self.log.batches)
+        self.place.write(chunk.name, build_batch([(each, each, (), NOW_MS) for each in (b"a", b"b", b"c")]))
+        for removed, first, may_lack, is_same in (
+            ([3], 0, False, True),
+            ([0, 3], 0, False, False),
+            ([0, 3], 0, True, True),
+            ([0, 3], 1, False, True),
+            ([], 0, True, None),
+            ([0, 1, 2, 3], 0, True, None),
+            ([3], 3, True, True),
+        ):
+            self.log.batches = dict(intact)
+            for offset in removed:
+                self.log.compact(offset)
+            self.assertIs(has_last_records(self.old, self.place, T0, [chunk], first, may_lack), is_same, removed)
+        self.rewrite(2, "xy")
+        self.assertIs(has_last_records(self.old, self.place, T0, [chunk], 0, True), False)
+        self.place.write(chunk.name, self.place.read(chunk.name).replace(b"c", b"?"))
+        self.assertIsNone(has_last_records(self.old, self.place, T0, [chunk], 0, False))
+
+    def test_equal_later_records_excuse_nothing(self):
+        """If this failed, the chunks of an interrupted backup would hide an earlier difference."""
+        self.assertEqual(self.back_up().catalog.tier_ends, {})
+        self.log.write("e")
+        self.place.remove([f"catalogs/{self.back_up().catalog.made}.json"])
+        self.rewrite(3, "xe")
+        self.back_up(incomplete=DIVERGED)
 
 
 class CompactionTests(MemoryCase):

@@ -66,8 +66,10 @@ class RescueCase(TextCase):
         """Plan and run a rescue, and assert what it reports."""
         job = Rescue(Survivor(str(self.directory(partition))), topics, **options)
         job.plan(self.new)
-        planned = job.notes
-        job.run(self.new, int)
+        planned, progress = job.notes, []
+        job.run(self.new, progress.append)
+        if not missing:
+            self.assertEqual(sum(progress), sum(job.counts))
         self.assert_texts(job.missing, *missing)
         self.assert_texts([*planned, *job.notes], *notes)
         return job
@@ -205,6 +207,16 @@ class RecordTests(RescueCase):
         self.assertEqual(
             ([each.value for each in self.new.consume(OWN)], job.counts), ([b"lacking", b"pending"], [4, 2])
         )
+
+    def test_an_existing_registry_and_schedules(self):
+        """If this failed, a rescue would be silent about replaced schemas, or about schedules that will repeat."""
+        self.write("_schemas", *schema("a", 2)[2:4])
+        self.write(OWN, b"other", None)
+        for name in ("_schemas", OWN):
+            self.new.create_topic(name, configs=COMPACTED)
+        self.new.publish_later("_schemas", *schema("a", 1)[2:4])
+        self.new.log(OWN).write("x")
+        self.rescue(notes=[SUMMARY, "replace version 1 of a", "an existing registry", "follow them", "cancel`: 'x'"])
 
 
 class StateTests(RescueCase):

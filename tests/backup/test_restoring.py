@@ -22,7 +22,7 @@ from nebula.errors.client import (
 )
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
-from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, before
+from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, MemoryCluster, before
 
 TIER = "quick"
 
@@ -136,6 +136,17 @@ class FillingTests(MemoryCase):
         self.restored(configs={"cleanup.policy": "delete"}, notes=["schemas and schedules: _schemas$"])
         self.assertEqual(self.new.own_configs("_schemas"), COMPACTED)
 
+    def test_a_failover_to_another_cluster(self):
+        """If this failed, a restore would write records or positions into a cluster that it was not meant for."""
+        self.old.commit("g", {T0: StoredOffset(1, "")})
+        self.back_up()
+        for topics in (), ("t",):
+            for method, when, text in ("offsets", lambda *_: True, ""), ("topics", lambda: self.new.known, "abcd"):
+                self.new = MemoryCluster("old")
+                before(self.new, method, partial(setattr, self.new, "id", "other"), when)
+                self.assertRaisesRegex(BackupFailed, "belongs to the cluster other", self.restore, *topics)
+                self.assertEqual((self.new.text(), self.new.committed), (text, {}))
+
 
 class RerunTests(MemoryCase):
     def test_closed_topics_that_differ(self):
@@ -205,6 +216,15 @@ class RerunTests(MemoryCase):
         self.new.add_acls([Acl("User:eve", "all", "cluster")])
         before(self.new, "groups", TimedOut())
         self.restore(notes=[r"to producers: closed\.", "not verified: .* groups", "the ACL User:eve .*; user eve"])
+
+    def test_a_registry_that_has_its_reservation(self):
+        """If this failed, a restore that was interrupted just before its end could not be rerun."""
+        self.old.create_topic("_schemas", configs=COMPACTED).write("a")
+        self.back_up()
+        before(self.new, "set_configs", TimedOut(), times=1)
+        self.assertRaises(TimedOut, self.restore, "_schemas")
+        self.restore("_schemas")
+        self.assertEqual(self.new.own_configs("_schemas"), COMPACTED)
 
 
 class DefaultTests(MemoryCase):

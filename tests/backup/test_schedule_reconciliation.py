@@ -19,6 +19,7 @@ from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up, put_back
 from tests.broker.schedules.test_schedules import SCHEDULES, folder, values
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -45,7 +46,7 @@ def all_delivered(broker, topic="jobs"):
 
 
 class RestoreCase(SynchronousTestCase):
-    """The fixture of `RestoreTests`, here and in the long suite."""
+    """The fixture of `RestoreTests`, here and in other modules."""
 
     def setUp(self):
         self.old, self.new = self.enterContext(Broker()), self.enterContext(Broker())
@@ -65,6 +66,7 @@ class RestoreCase(SynchronousTestCase):
 
 
 class RestoreTests(RestoreCase):
+    @in_tier("gate")
     def test_a_reused_id_and_an_interruption(self):
         """If this failed, recovering a record would replace the next schedule of its ID,
         or a second run would repeat or forget it."""
@@ -89,6 +91,7 @@ class RestoreTests(RestoreCase):
         self.assertEqual(ran.code, 1)
         self.assertIn("has compacted: 'first'", " ".join(ran.err.split()))
 
+    @in_tier("gate")
     def test_a_renamed_target(self):
         """If this failed, following the command's advice would deliver a copy's schedules to the live
         topic a second time."""

@@ -147,7 +147,7 @@ def holders() -> set[str]:
 
 
 class StateCase(SynchronousTestCase):
-    """The fixture of `StateTests`, here and in the long suite."""
+    """The fixture of `StateTests`, here and in other modules."""
 
     def cluster(self, stack: ExitStack, name: str) -> tuple[Broker, NebulaClient]:
         directory = os.path.join(self.directory, name)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import stat
+import threading
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,10 +15,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup import places
 from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, CatalogTopic
+from nebula.backup.checking import batches_between
+from nebula.backup.chunk_files import ChunkName
 from nebula.backup.making import thin_out
 from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
 from nebula.model import DecodeError
-from tests.backup.memory_cluster import MemoryCase
+from tests.backup.memory_cluster import MemoryCase, before
 
 TIER = "quick"
 
@@ -62,6 +65,23 @@ class BucketLockTests(MemoryCase):
             self.bucket.failing = {operation: "backup/topics"}
             self.assertRaisesRegex(BackupFailed, "Check the URL", act)
 
+    def test_renewals(self):
+        """If this failed, a long backup would lose its lock, or would take it back after it has lapsed."""
+        clocks, renewers, renewed = SimpleNamespace(time=float, monotonic=float), [], threading.Event()
+
+        def renew():
+            renewers.append(threading.current_thread())
+            clocks.time = lambda: TRUSTED_S
+            renewed.set()
+
+        self.patch(places, "time", clocks)
+        self.patch(places, "RENEW_S", 0)
+        before(self.bucket, "put", renew, lambda name, _data: name in self.bucket.objects)
+        with self.place.alone():
+            self.assertTrue(renewed.wait(30))
+            renewers[0].join(30)
+        self.assertEqual(len(renewers), 1)
+
 
 class FileTests(SynchronousTestCase):
     def test_permissions(self):
@@ -94,3 +114,48 @@ class FileTests(SynchronousTestCase):
         self.assertRaises(
             DecodeError, Catalog.decode, json.dumps(json.loads(catalog.encode()) | {"form": FORM + 1}).encode()
         )
+
+    def test_files_are_synced(self):
+        """If this failed, a power loss could take a backup that has reported success."""
+        for name, syncs in ("kept", 2), ("kept.tar", 1):  # a file, and the directory after its renaming
+            sizes = []
+            with mock.patch("os.fsync", lambda fd, sizes=sizes: sizes.append(os.fstat(fd).st_size)):
+                place_at(self.mktemp() + name).write("catalogs/a", b"1")
+            self.assertEqual((len(sizes), sizes[0] > 0), (syncs, True))
+
+
+class ChunkTests(MemoryCase):
+    def read(self, *files):
+        """The offsets and the gaps of chunks that are given as first offset, end, and the offsets of their batches.
+        None stands for a corrupt batch."""
+        row, gaps = [], []
+        for first, end, offsets in files:
+            row.append(ChunkName("ab", 0, first, end))
+            row[-1].content = b"".join(self.log.batches.get(each, self.log.batches[0][:-1] + b"?") for each in offsets)
+        found = [header.base_offset for _batch, header in batches_between(self.place, row, 0, 4, gaps.append)]
+        return found, [gap[:2] for gap in gaps]
+
+    def test_chunks_without_seals(self):
+        """If this failed, old backups would count as truncated, or a changed offset in them would go unnoticed."""
+        self.assertEqual(self.read((0, 4, [0, 2])), ([0, 2], []))
+        self.assertEqual(self.read((0, 4, [0, 1, 1, 3])), ([0, 1, 3], [(2, 3)]))
+        self.assertEqual(self.read((0, 2, [0, 2]), (2, 4, [2, 3])), ([0, 2, 3], [(1, 2)]))
+        self.assertEqual(self.read((0, 2, [0, 1]), (2, 4, [1, 3])), ([0, 1, 3], [(2, 3)]))
+
+    def test_overlapping_chunks(self):
+        """If this failed, records that one chunk has would be lost, or reported as lost, because of another chunk."""
+        self.assertEqual(self.read((0, 4, []), (0, 4, [0, 3])), ([0, 3], []))
+        self.assertEqual(self.read((0, 2, [0, 1]), (0, 4, [None, 2, 3])), ([0, 1, 2, 3], []))
+        self.assertEqual(self.read((0, 2, [0, 1]), (0, 4, [None, 3])), ([0, 1, 3], [(2, 3)]))
+        self.assertEqual(self.read((0, 2, [0, 1]), (0, 4, [None])), ([0, 1], [(2, 4)]))
+        self.assertEqual(self.read((2, 4, [None])), ([], [(0, 2), (2, 4)]))
+
+    def test_seals_of_earlier_chunks(self):
+        """If this failed, a later backup would hide an earlier chunk's truncation, or invent one in an old chunk."""
+        self.place.write(ChunkName(self.old.topic().id.hex(), 0, 0, 2).name, self.log.batches[0])
+        self.log.compact(1)
+        for _ in range(2):
+            self.assertEqual(self.back_up().catalog.topics["t"].sealed_from, {"0": 2})
+        self.assertEqual(self.verify(), 3)
+        self.bucket.put(self.chunks()[1], b"")
+        self.assertRaisesRegex(BackupFailed, "truncated", self.verify)

@@ -26,6 +26,7 @@ from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import PartitionDescription, description_path
 from nebula.records.tier_objects import ObjectWriter, partition_prefix, placeholder_object
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -401,6 +402,7 @@ class ReferenceTests(SynchronousTestCase):
         with self.assertRaisesRegex(BackupFailed, "offsets 0 to 9 .* were not read"):
             verify_backup(self.place, lambda _count: self.store.put(self.first, data), found)
 
+    @in_tier("gate")
     def test_names_in_memory(self) -> None:
         """If this failed, a check or a restore of 1,000 partitions with a year of objects would need gigabytes
         for their names."""

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
 from unittest import mock
 
 from nebula.backup import cluster_access, tier_references
 from nebula.backup.catalog import BackupFailed
+from nebula.backup.checking import take_inventory
 from nebula.backup.making import TIERED, thin_out
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.tier_recovery import include_deleted_records, restore_plan
@@ -164,6 +166,19 @@ class ReferenceTests(TieredCase):
         self.assertRaisesRegex(BackupFailed, "newer objects of another cluster", restore_plan, self.place, None)
         for options in {"cluster": "old"}, {"target": lambda: "next"}:
             self.assertTrue(restore_plan(self.place, None, **options).catalog.made)
+
+    def test_losses_that_retention_may_explain(self):
+        """If this failed, a check would blame a retention that the topic lacks, or not name what it cannot verify."""
+        self.old.set_configs("t", {"retention.ms": "-1"})
+        catalog = self.back_up().catalog
+        self.bucket.delete([self.objects[0], *self.bucket.names("metadata")])
+        for configs in {}, {"retention.bytes": "9"}, {"nebula.retention.consumed": "true"}:
+            changed = replace(catalog.topics["t"], configs={"retention.ms": "-1"} | configs)
+            self.place.write(f"catalogs/{catalog.made}.json", replace(catalog, topics={"t": changed}).encode())
+            found = take_inventory(self.place)
+            self.assertEqual(
+                (len(found.faults), found.unverified), (0, ["offsets 0 to 1 of t-0"]) if configs else (1, [])
+            )
 
 
 class RecoveryTests(TieredCase):

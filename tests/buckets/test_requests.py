@@ -105,3 +105,12 @@ class RequestTests(SynchronousTestCase):
         self.assertEqual(
             [self.setting("config")[key] for key in ("server_side_encryption", "skip_signature")], ["AES256", False]
         )
+
+    def test_a_store_without_bulk_deletion(self):
+        """If this failed, each deletion would begin with a refused request, or a KMS key could not be used."""
+        self.store.delete.side_effect = [OSError("NotImplemented"), None]
+        self.bucket.delete(["a"])
+        self.keys.write_text(KEYS + "AWS_SERVER_SIDE_ENCRYPTION=aws:kms\nAWS_SSE_KMS_KEY_ID=key")
+        self.assertEqual(
+            [self.setting("config")[key] for key in ("disable_bulk_delete", "sse_kms_key_id")], ["true", "key"]
+        )

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from twisted.internet.defer import fail
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.schedules import scheduler
-from nebula.broker.schedules.service import FAILING_S, Schedules
+from nebula.broker.schedules.calls import append_scheduled
+from nebula.broker.schedules.service import FAILING_S, LATE_S, Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.services.operations import ReportAcl
 from nebula.client.core.committed_batches import committed_between
 from nebula.cluster.configs import FENCED, MAX_PENDING, RESTORING, UNRECONCILED
 from nebula.cluster.transactions import TransactionRefused
+from nebula.levels import SCHEDULES
 from nebula.model import NotLeading
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
@@ -42,7 +45,7 @@ class ScheduleCase(SynchronousTestCase):
     def setUp(self):
         self.node = node = DatedNode()
         broker = node.broker
-        calls = TransactionCalls(
+        self.calls = TransactionCalls(
             cluster=node.cluster,
             clock=node.clock,
             replicas=node.replicas,
@@ -50,7 +53,7 @@ class ScheduleCase(SynchronousTestCase):
             transactions=broker.transactions,
             schemas=broker.schemas,
         )
-        self.service = Schedules(calls, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
+        self.service = Schedules(self.calls, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
         self.service.serve_peers()
         self.addCleanup(self.service.stop)
         node.create("__transaction_state", cleanup_policy="compact")
@@ -184,6 +187,32 @@ class DeliveryTests(ScheduleCase):
         finish(self.own, IN_TRANSACTION["producer_id"], committed=False)
         self.assertEqual((self.delivered(), self.scheduler.deliveries(0)["settled"]), ([b"a", b"b"], True))
 
+    def test_a_large_batch_with_scattered_times(self):
+        """If this failed, reading ahead would deliver records early, mix them up, or ignore a cancellation."""
+        names = [b"%02d" % number for number in range(20)]
+        self.add(
+            build_batch([(name, *Schedule(START_MS + int(name) % 2, None, name, (), 0).stored(), 0) for name in names])
+        )
+        self.assertEqual(self.delivered(), names[::2])
+        self.add(cancellation(names[1]))
+        self.node.now_ms += 1
+        self.assertEqual(self.delivered(), names[::2] + names[3::2])
+
+    def test_a_leader_that_has_not_read_its_log(self):
+        """If this failed, it would report that nothing is pending, and that a backup divides no delivery."""
+        fresh = scheduler.Scheduler(
+            OWN, self.own, self.node.cluster, self.calls, self.node.clock, self.node.broker.turns
+        )
+        found = [
+            (each.status()["state"], each.deliveries(0)["settled"], each.is_done_until(0))
+            for each in (fresh, self.scheduler)
+        ]
+        self.assertEqual(found, [("loading", False, False), ("running", True, True)])
+        self.add(schedule(b"a", 5))
+        self.assertFalse(self.scheduler.is_done_until(0))
+        self.wait()
+        self.assertEqual([self.scheduler.is_done_until(START_MS + each) for each in (4, 5)], [True, False])
+
 
 class HindranceTests(ScheduleCase):
     def test_copies_deliver_nothing(self):
@@ -273,3 +302,34 @@ class HindranceTests(ScheduleCase):
         """If this failed, a user could learn about the deliveries of any topic."""
         acls = {each.name: each.acl for each in self.service.operations()}
         self.assertEqual({acls["scheduled/next/"], acls["scheduled/deliveries/"]}, {ReportAcl.DESCRIBE_TOPIC})
+
+    def test_a_transactional_id_that_is_stuck(self):
+        """If this failed, one transaction that cannot end would stop all deliveries."""
+        begin, busy = self.node.transactions.begin, TransactionRefused(errors.CONCURRENT_TRANSACTIONS)
+        self.node.transactions.begin = lambda name, *rest: fail(busy) if name.endswith("/0") else begin(name, *rest)
+        self.add(schedule(b"a"))
+        self.wait(1)
+        self.assertEqual((self.scheduler.status()["state"], self.scheduler.delivered), ("running", 0))
+        for late_s, count in (LATE_S - 1, 0), (LATE_S, 1):
+            self.node.now_ms = START_MS + int(late_s * 1000)
+            self.assertEqual(len(list(self.service.problems())), count)
+        self.assertEqual(self.delivered(), [b"a"])
+
+    def test_a_batch_for_a_deleted_namesake(self):
+        """If this failed, a late batch would reach a topic that was created again."""
+        self.assertRaises(
+            NotLeading, self.node.result, self.node.peer_calls.ask, "n1", append_scheduled, "f" * 32, 0, OWN, ""
+        )
+
+    def test_logs_and_metrics(self):
+        """If this failed, waiting records would not be logged once, or paused ones would count as late."""
+        self.node.configure(**{RESTORING: "true"})
+        with capturedLogs() as events:
+            self.add(schedule(b"a"))
+            self.node.now_ms += 2000
+            self.wait()
+            self.assertEqual([value for *_, value in self.service.samples()], [1, 0, 1, 2.0])
+            self.node.cluster.state.level = SCHEDULES - 1
+            self.wait()
+            self.assertEqual([value for *_, value in self.service.samples()], [1, 0])
+        self.assertRegex("\n".join(map(formatEvent, events)), "^.* are waiting: .*\n.* no longer waiting$")

@@ -41,6 +41,7 @@ from nebula.testing import Broker
 from nebula.testing.directories import new_directory, remove_directory
 from tests.broker.http.responses import unlike
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -147,7 +148,7 @@ class PermissionTests(SynchronousTestCase):
 
 
 class ScheduleTopicCase(SynchronousTestCase):
-    """The fixture of `ScheduleTopicTests`, here and in the long suite."""
+    """The fixture of `ScheduleTopicTests`, here and in other modules."""
 
     def setUp(self):
         self.broker = self.enterContext(Broker())
@@ -235,6 +236,7 @@ class ScheduleTopicTests(ScheduleTopicCase):
         client.create_topic("jobs", 1)
         self.assertEqual(status(client).pending, 0)
 
+    @in_tier("gate")
     def test_a_producer_that_outlives_its_target(self):
         """If this failed, a running producer's next schedule would time out after a topic was created again, or would
         bring a deleted topic back."""
@@ -374,7 +376,7 @@ class OrdinaryTopicTests(SynchronousTestCase):
 
 
 class CopyCase(SynchronousTestCase):
-    """The fixture of `CopyTests`, here and in the long suite."""
+    """The fixture of `CopyTests`, here and in other modules."""
 
     def delivering_between_reads(self, broker, early):
         """The backup's final offsets are from before a delivery for the topic `early`,

@@ -34,7 +34,7 @@ class TierCase(SynchronousTestCase):
     def setUp(self):
         self.node, self.bucket = UpkeepNode(), MemoryBucket()
         self.hellos, self.offsets, self.shares = {}, {}, {}
-        self.peer_response = lambda: ""
+        self.peer_response = lambda *_call: ""
         self.set_grace(0)
         self.node.create("t", remote_storage_enable="true", retention_ms="-1")
         self.replica, self.topic_id = self.node.replica(), self.node.cluster.topic("t").topic_id
@@ -44,7 +44,7 @@ class TierCase(SynchronousTestCase):
 
     def start(self, bucket):
         node = self.node
-        self.calls = calls_through(lambda *_call: maybeDeferred(self.peer_response))
+        self.calls = calls_through(lambda *call: maybeDeferred(self.peer_response, *call))
         self.tiers = Tiers(
             store=bucket and queued_store(bucket, node.turns, node.clock.seconds),
             cache_bytes=1 << 20,

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from twisted.internet.defer import Deferred
+from twisted.logger import capturedLogs, formatEvent
+
 from nebula.broker.services.operations import ReportAcl
 from nebula.broker.tiers import service
 from nebula.broker.tiers.id_object import TierRefused
@@ -118,6 +121,21 @@ class ReadTests(ColdCase):
         self.probe()
         self.assertEqual((self.problems(), self.holes()), ("", []))
 
+    def test_the_largest_timestamp_of_a_trimmed_object(self):
+        """If this failed, a new leader would overlook the rest of an object that begins before the log start."""
+        self.upload(40, 60)
+        self.node.segments(20)
+        self.release()
+        self.trim(11)
+        self.restart(self.bucket)
+        self.assertEqual(self.node.result(self.replica.max_timestamp), (START_MS + 60, 11))
+
+    def test_the_leader_changes_during_a_lookup(self):
+        """If this failed, a former leader would respond by an outdated log."""
+        lookup = Deferred.fromCoroutine(self.replica.offset_for_time(START_MS))
+        self.node.result(self.tiers.closing, self.replica)
+        self.failureResultOf(lookup, NotLocal)
+
 
 class CheckTests(ColdCase):
     def test_a_healthy_bucket(self):
@@ -177,6 +195,16 @@ class CheckTests(ColdCase):
         self.assertEqual(acls, [ReportAcl.ALTER_CLUSTER, ReportAcl.ALTER_CLUSTER, ReportAcl.DESCRIBE_TOPIC])
         self.assertEqual(
             (self.report("tier/topics/", "u"), self.tiers.status("u")["partitions"]), ({"partitions": []}, [])
+        )
+
+    def test_problems_are_logged_once(self):
+        """If this failed, the log would lack an outage or its end, or be flooded with it."""
+        self.hellos["n2"] = {}
+        with capturedLogs() as events:
+            for self.bucket.failing in [{"list": ""}] * 4 + [{}] * 2:
+                self.probe()
+        self.assertRegex(
+            "\n".join(map(formatEvent, events)), "^The bucket of n1.*\n.*are retried.*\n.*no longer fail.$"
         )
 
 

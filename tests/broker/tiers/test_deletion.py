@@ -196,6 +196,14 @@ class DeletedTopicTests(UploadedCase):
         confirmed.callback(None)
         self.assertEqual(self.stored_at(0), ALL)
 
+    def test_a_purge_in_a_full_bucket(self):
+        """If this failed, a bucket that takes no more objects could not be emptied by deleting a topic."""
+        self.set_grace(GRACE_MS)
+        self.bucket.failing = {"put": ""}
+        self.node.submit(DeleteTopic("t"))
+        self.order("tier-purge", self.topic_id)
+        self.assertEqual(self.stored_at(0), [])
+
 
 class SwitchingOffTests(UploadedCase):
     def switch_off(self, discards="true", **configs):
@@ -248,3 +256,11 @@ class SwitchingOffTests(UploadedCase):
         for purges in ({self.topic_id}, set()):
             self.tick(LATE_UPLOAD_S + 1)
             self.assertEqual(self.node.cluster.state.tier_purges, purges)
+
+    def test_a_node_without_a_bucket_tries_again(self):
+        """If this failed, one election of the controller would keep consumers waiting for records that are given up."""
+        self.release(4)
+        self.restart(None)
+        responses = iter([False, True])
+        self.node.cluster.confirm_state = lambda: succeed(next(responses))
+        self.assertEqual(self.switch_off(), 4)

@@ -6,6 +6,7 @@ from twisted.internet.defer import fail
 
 from nebula.broker.tiers.calls import check_tier_store
 from nebula.broker.tiers.id_object import TierRefused
+from nebula.levels import FIFTH, SIXTH
 from nebula.model import NebulaError
 from nebula.records.tier_metadata import id_object_path
 from tests.broker.tiers.node import TierCase
@@ -21,12 +22,12 @@ class StoreIdentityTests(TierCase):
         """If this failed, records would be uploaded to a store that another node cannot read."""
         self.hellos["n2"] = {"tier": self.bucket.url}
         self.node.segments(0)
-        for self.peer_response in (lambda: "n2 objects", lambda: fail(NebulaError("gone"))):
+        for self.peer_response in (lambda *_call: "n2 objects", lambda *_call: fail(NebulaError("gone"))):
             self.probe()
             self.assertEqual((self.node.cluster.state.tier_store, len(self.bucket.objects)), (None, 1))
             self.assertIn("right store: n2 ", self.problems())
         self.assertRaises(TierRefused, self.order, "tier-adopt")
-        self.peer_response = str
+        self.peer_response = lambda *_call: ""
         self.probe()
         self.assertEqual((self.stored(), self.problems()), ([(0, 2)], ""))
 
@@ -93,3 +94,20 @@ class StoreIdentityTests(TierCase):
         self.bucket.objects = right
         self.probe()
         self.assertEqual(self.stored(), [(0, 2)])
+
+    def test_a_check_reads_the_id_object(self):
+        """If this failed, a check would pass on another store, or the node would go on writing to that one."""
+        self.assertEqual((self.report("tier/check")["problems"], self.tiers.health.may_change()), ([], True))
+        self.remove_id_object()
+        self.assertIn("is not the cluster's", self.report("tier/check")["problems"][0])
+        self.probe()
+        self.assertEqual(self.bucket.objects, {})
+
+    def test_earlier_levels(self):
+        """If this failed, tiering would stop during an upgrade, or would write what earlier releases cannot read."""
+        self.node.create("_schemas")
+        for self.node.cluster.state.level, metadata in (FIFTH, 0), (SIXTH, 2):
+            self.probe()
+            self.upload(0, 0)
+            self.trim(self.replica.high_watermark - 2)
+            self.assertEqual((len(self.stored()), len(self.bucket.names("metadata"))), (1, metadata))

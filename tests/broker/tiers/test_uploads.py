@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest import mock
 
 from twisted.internet.defer import Deferred
 
@@ -12,6 +13,7 @@ from nebula.broker.tiers.calls import announce_local_goals
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
+from nebula.model import Voter
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import (
     DESCRIBE_UPLOADS_S,
@@ -109,6 +111,22 @@ class UploadTests(TierCase):
             found.configs, {"remote.storage.enable": "true", "retention.ms": "-1", "retention.bytes": "99999"}
         )
 
+    def test_a_local_log_that_cannot_be_read(self):
+        """If this failed, uploads would stop silently, or the problem would outlast its cause."""
+        self.replica.read_failed = reported = mock.Mock()
+        with mock.patch.object(self.replica, "batches_at", side_effect=OSError("bad sector")):
+            self.upload(0)
+        self.assertEqual(("local log cannot be read: bad sector" in self.problems(), reported.called), (True, True))
+        self.probe()
+        self.assertEqual((self.stored(), self.problems()), ([(0, 2)], ""))
+
+    def test_the_leader_changes_while_an_object_is_assembled(self):
+        """If this failed, a former leader would upload from a log that may have been replaced meanwhile."""
+        read = self.replica.batches_at
+        self.replica.batches_at = lambda *at: self.tiers.closing(self.replica) or read(*at)
+        self.upload(0)
+        self.assertEqual(self.stored(), [])
+
 
 class LocalFileTests(TierCase):
     """The offsets 0 to 5 are uploaded, and 6 and 7 are not."""
@@ -205,6 +223,16 @@ class LocalFileTests(TierCase):
         for bucket in (None, self.bucket):
             self.restart(bucket)
             self.assertEqual(self.announce(4), (0, 0))
+
+    def test_followers_are_told_the_goal(self):
+        """If this failed, followers would keep their files, or delete more than is uploaded."""
+        self.peer_response = mock.Mock(return_value=None)
+        members = SimpleNamespace(voters=[Voter("n1", "i"), Voter("n2", "i")], learners=[Voter("n3", "i")])
+        self.release()
+        with mock.patch.object(self.replica, "members", members):
+            self.node.clock.advance(1)
+        expected = [mock.call(name, announce_local_goals.name, [(self.replica.group, 6)]) for name in ("n2", "n3")]
+        self.assertEqual(self.peer_response.mock_calls, expected)
 
 
 class SnapshotTests(TierCase):

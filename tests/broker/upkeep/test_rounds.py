@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.upkeep import upkeep
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.topics import COORDINATED
 from nebula.records.record import build_batch
-from tests.broker.replicas.test_transactions import record
+from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.node import START_MS, UpkeepNode, records_in
 
 TIER = "quick"
@@ -104,6 +107,33 @@ class RetentionTests(SynchronousTestCase):
                 self.node.maintain(10)
             self.assertEqual(7 in self.replica.producers.state.numbers(), is_known)
 
+    def test_the_memory_of_producers(self):
+        """If this failed, producers could fill a node's memory, or those of a quiet partition would be forgotten."""
+        self.node.create("busy")
+        for topic, count in ("t", 2), ("busy", 10):
+            for producer in range(count):
+                self.node.write(record(producer, 0, plain=True, time_ms=START_MS), topic)
+        quiet, busy = (self.node.replica(name).producers.state for name in ("t", "busy"))
+        self.patch(upkeep, "MAX_BYTES", 4 * quiet.size)
+        self.node.maintain()
+        self.assertEqual((len(quiet.numbers()), quiet.size < busy.size <= 3 * quiet.size), (2, True))
+
+    def test_scrubbing_needs_no_controller(self):
+        """If this failed, bit rot would not be looked for."""
+        for _ in range(2):
+            self.node.maintain(current=False)
+        self.assertGreater(next(self.node.upkeep.samples())[2], 0)
+
+    def test_a_replica_closes_during_its_job(self):
+        """If this failed, a job would go on with closed files, or retention would never run after a repair."""
+        cleaner = self.node.upkeep.cleaner
+        with mock.patch.object(cleaner.jobs, "run") as run:
+            self.node.result(self.replica.follow_start, 2)
+            self.node.upkeep.clean(self.replica)
+        cleaner.closing(self.replica)
+        self.assertEqual((run.call_count, run.return_value.call_count, self.start_after_a_round()), (1, 1, 4))
+        self.assertFalse(self.replica.log.start_record().tiered)
+
 
 class CompactionTests(SynchronousTestCase):
     """One key has six records, in three segments."""
@@ -151,3 +181,30 @@ class CompactionTests(SynchronousTestCase):
             self.node.now_ms = START_MS + later_ms
             self.node.segments(0, key=b"other")
             self.assertEqual(self.offsets_after_rounds(), left, later_ms)
+
+    def test_a_log_with_a_running_job(self):
+        """If this failed, compaction would rewrite files that retention is deleting."""
+        cleaner = self.node.upkeep.cleaner
+        with mock.patch.object(cleaner.jobs, "run"):
+            cleaner.work(self.node.replica(), iter(()), self.fail)
+        self.assertEqual(len(self.offsets_after_rounds()), 6)
+
+    def test_the_dirtiest_log_is_first(self):
+        """If this failed, a log that gains little would keep the others waiting."""
+        self.offsets_after_rounds()
+        self.node.create("u", cleanup_policy="compact")
+        for name in "tu":
+            self.node.segments(0, topic=name)
+            self.node.replica(name).save()
+        for seconds, compacted in (0.1, [6, 0]), (1, [6, 2]), (1, [8, 2]):
+            self.node.maintain(seconds)
+            self.assertEqual([self.node.replica(name).log.compacted for name in "tu"], compacted)
+
+    def test_an_aborted_transaction(self):
+        """If this failed, an aborted record would replace a committed one, or be listed for ever."""
+        self.node.write(record(7, 0, time_ms=START_MS))
+        finish(self.node.replica(), 7, committed=False)
+        self.node.segments(0, key=b"other")
+        self.assertEqual(
+            (self.offsets_after_rounds(), len(self.node.replica().producers.state.transactions.aborted)), ([5], 0)
+        )
