@@ -9,8 +9,10 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import CONTEXT_SETTINGS
-from nebula.schemas import api, store
+from nebula.schemas import RegistryRefusal, api, store
+from nebula.schemas.__main__ import do
 from nebula.schemas.store import GLOBAL, ID_EPOCH_S, MIN_SKIPPED, SchemaStore
+from tests.schemas import test_api
 from tests.schemas.test_api import FIRST, OPTIONAL, ManualRegistry
 from tests.schemas.test_kinds import record
 
@@ -328,3 +330,39 @@ class RegistrationTests(RegistryCase):
         self.assertEqual(self.ask.register("a", "int"), (3, 3))
         self.patch(api, "MAX_LISTED_BYTES", self.ask.store.size - 1)
         self.assertEqual((self.ask("GET schemas"), len(self.ask("GET schemas?limit=2"))), (TOO_LARGE, 2))
+
+    def test_a_config_can_be_written_as_it_was_read(self):
+        """If this failed, a tool that copies configs between registries would be refused, or set another level."""
+        read = {"compatibilityLevel": "FULL", "subject": "other", "unknown": None}
+        self.assert_responses(("PUT config/a", read, {"compatibility": "FULL"}), ("PUT config/a", read | NONE, NONE))
+        self.assertEqual(self.ask("GET schemas/ids/1?fetchMaxId=true")["maxId"], 2)
+
+    def test_a_producer_need_not_know_the_stored_version(self):
+        """If this failed, each start of a producer with metadata would add a version."""
+        metadata = {"properties": {"owner": "crm"}}
+        found = [self.ask.register("b", "int", metadata=metadata, version=version) for version in (1, 0)]
+        self.assertEqual(found, [(3, 1)] * 2)
+
+    def test_a_parser_failure_is_no_verdict(self):
+        """If this failed, a parser without memory would cause a duplicate version, or a wrong verdict."""
+        for failing, line in ("digest", "POST subjects/a"), ("compare", "POST compatibility/subjects/a/versions"):
+
+            def parse(task, *arguments):
+                if task == failing:
+                    raise RegistryRefusal(TOO_LARGE, "out of memory")
+                return do(task, *arguments)
+
+            self.patch(test_api, "do", parse)
+            self.assertEqual(self.ask(line, INT), TOO_LARGE)
+
+    def test_malformed_records_are_skipped(self):
+        """If this failed, one record in `_schemas` would make later requests fail on every node."""
+        schemas = self.ask.store
+        for version, fields in (
+            ("1", {}),
+            (1, {"schema": " "}),
+            (1, {"ruleSet": [1]}),
+            (1, {"metadata": {"properties": [1]}}),
+        ):
+            self.assertFalse(schemas.apply(*schemas.record("SCHEMA", "b", INT | {"id": 9} | fields, version)), fields)
+        self.assertEqual(self.ask("GET subjects"), ["a"])

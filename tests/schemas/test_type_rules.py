@@ -125,6 +125,21 @@ class CompatibilityTests(SynchronousTestCase):
         ):
             self.assertEqual(reads("PROTOBUF", reader, writer), compatible, (writer, reader))
 
+    def test_what_counts_as_the_same_type(self):
+        """If this failed, different types with one name would be confused, or equal ones told apart."""
+        self.assertFalse(reads("AVRO", record(name="E"), ENUM) or reads("AVRO", ENUM, record(name="E")))
+        self.assertTrue(reads("JSON", {"allOf": [NUMBER]}, WHOLE) and reads("JSON", NUMBER, {"oneOf": [WHOLE]}))
+        foreign = record(ID | {"type": ENUM | {"namespace": "x"}}, {"name": "b", "type": "x.E"})
+        local = record(ID | {"type": ENUM}, {"name": "b", "type": "E"}, namespace="x")
+        for each in foreign, local:
+            self.assertEqual(json.loads(schema("AVRO", each).stored(False)), each)
+        one, other = (
+            schema("PROTOBUF", message(each)) for each in ("bool a = 1; bool b = 2;", "bool b = 2; bool a = 1;")
+        )
+        self.assertEqual(
+            [one.canonical(normalize) == other.canonical(normalize) for normalize in (False, True)], [False, True]
+        )
+
 
 class ValidityTests(SynchronousTestCase):
     def assert_boundary(self, kind, valid, *invalid):
@@ -201,6 +216,20 @@ class ValidityTests(SynchronousTestCase):
             ("oneof o { %s bool a = 1; }", "", "repeated"),
         ):
             self.assert_boundary("PROTOBUF", *(message(template % each) for each in values))
+
+    def test_the_grammar_of_protobuf(self):
+        """If this failed, a text that no client can parse would be registered."""
+        invalid = (
+            "reserved 1",
+            "bool a = 1",
+            "repeated map<bool, bool> a = 1;",
+            "enum E { bool a = 1; }",
+            "message B {",
+            "bool a = x;",
+        )
+        self.assert_boundary(
+            "PROTOBUF", message(""), *map(message, invalid), message("", "proto4"), "import a; message A {}"
+        )
 
 
 class ResolutionTests(SynchronousTestCase):

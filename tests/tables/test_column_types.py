@@ -80,6 +80,7 @@ class InferenceTests(SynchronousTestCase):
             (-(1 << 63), (1 << 63) - 1, WHOLE),
             (1 << 63, TEXT),
             (1, [1], TEXT),
+            (1, None, WHOLE),
             ([[[1]]], pa.list_(pa.list_(TEXT))),
             ({"a": 1}, {"b": 1}, {"a": 1}, pa.struct({"a": WHOLE, "b": WHOLE})),
             ({"a": 1}, {"b": 1, "c": 1}, TEXT),
@@ -112,6 +113,21 @@ class InferenceTests(SynchronousTestCase):
         """If this failed, one column would hide another in SQL."""
         self.assertEqual(unique_names(["a", "A", "a_1", "a", "b"]), ["a", "A_2", "a_1", "a_3", "b"])
 
+    def test_text_is_not_taken_for_a_number(self):
+        """If this failed, the text "007" would become 7 because earlier records had numbers."""
+        for first, late in (1, "007"), (True, "true"):
+            shape = Shape("t")
+            shape.find([raw_of([{"a": first}])])
+            self.assertRaises(RecordSchemaMismatch, shape.rows, raw_of([{"a": late}]))
+
+    def test_decimals_beyond_a_limit_are_refused(self):
+        """If this failed, a reader with narrower decimals would get a type that it rounds."""
+        shape = Shape("t", values=lambda data: Decimal(data.decode()))
+        shape.find([raw_of([99.5])])
+        shape.limit_decimals(3)
+        self.assertEqual(shape.rows(raw_of([99.5]))["value"].type, pa.decimal128(3, 1))
+        self.assertRaises(RecordSchemaMismatch, shape.rows, raw_of([100.5]))
+
 
 class InvalidRecordTests(SynchronousTestCase):
     def test_the_policies(self):
@@ -137,7 +153,7 @@ class InvalidRecordTests(SynchronousTestCase):
             ("int", "1e2", 100, "true", '"1_0"'),
             ("bool", '"false"', False, "1", '"yes"'),
             ("decimal(3,1)", '" 99.9"', Decimal("99.9"), "100", "0.25", "NaN"),
-            ("float", '"-inf"', float("-inf"), "1e400"),
+            ("float", '"-inf"', float("-inf"), "1e400", '"1e400"', '"1_0"'),
             ("date", "1", date(1970, 1, 2), "1.5", "true"),
             ("time64[us]", "null", None, "1.5"),
             (pa.list_(TEXT), "[1]", ["1"], '"ab"'),
@@ -230,6 +246,8 @@ class SchemaTests(SynchronousTestCase):
     def test_declared_protobuf_types(self):
         """If this failed, a Protobuf field would lose its sign, its scale or its nanoseconds."""
         for kind, value, wanted in (
+            ("A", {}, TEXT),
+            ("google.protobuf.Timestamp", None, pa.timestamp("us", "UTC")),
             ("uint64", 1 << 63, pa.uint64()),
             ("repeated sint32", [-1], pa.list_(pa.int32())),
             ("map<int64, double>", {1: 0.5}, pa.map_(WHOLE, REAL)),
@@ -256,3 +274,11 @@ class SchemaTests(SynchronousTestCase):
         self.assertEqual(shape.rows(by_header)["id"].to_pylist(), [7])
         for invalid in raw_of([value + b"\0"]), raw_of([b"\0\0\0\0\x09\2"]), raw_of([value], b"plain"):
             self.assertRaises(RecordSchemaMismatch, shape.rows, invalid)
+
+    def test_an_undecodable_key_is_kept_as_null(self):
+        """If this failed, the keys after an invalid one would move to other rows."""
+        shape = Shape("t", registered=self.registered, on_invalid="keep")
+        valid = raw_of([{"a": 1}], self.framed(schema("JSON", {}), b'"k"'))
+        shape.find([valid])
+        rows = shape.rows(pa.concat_batches([raw_of([{"a": 2}], b"plain"), valid]))
+        self.assertEqual(rows["_key"].to_pylist(), [None, "k"])

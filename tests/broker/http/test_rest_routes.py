@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.http import events, server
+from nebula.broker.http import connections, events, server
 from nebula.broker.http.source import EVENTS, HttpReply, RecordRequestRefused
 from tests.broker.http.test_api import FakeConsole
 from tests.broker.http.test_server import SiteCase
@@ -101,6 +103,22 @@ class AdmissionTests(RestSiteCase):
         self.console.wrong.add("bob")
         self.node.events.emit("node", "secret")
         self.assertEqual((stream.aborted, b"secret" in stream.value()), (True, False))
+
+    def test_a_browser_is_asked_for_a_password(self):
+        """If this failed, the console on localhost would stay empty in a cluster with authentication."""
+        protocol, transport = self.connect("127.0.0.1")
+        protocol.dataReceived(f"GET /api/cluster HTTP/1.1\r\nHost: localhost\r\n{WRONG}\r\n".encode())
+        self.assertIn(b"Basic realm", transport.value())
+
+    def test_connections_beyond_the_reserve_are_refused(self):
+        """If this failed, busy connections would take all descriptors, or the port would outlast its node."""
+        self.patch(connections, "RESERVE", 0)
+        self.server.connections.limit, self.server.port = 1, (port := Mock())
+        self.node.missing = Deferred()
+        waiting = self.ask("/readyz")
+        self.assertEqual((self.connect()[0], waiting.connected), (None, True))
+        self.server.end()
+        self.assertEqual((port.stopListening.call_count, waiting.connected), (1, False))
 
 
 class ResponseTests(RestSiteCase):

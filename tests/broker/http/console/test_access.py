@@ -142,6 +142,28 @@ class RestrictedConsoleTests(AccessCase):
 
         self.assertEqual(self.status(search_twice()), 200)
 
+    def test_invalid_paths_and_parameters(self):
+        """If this failed, a mistake in a URL would cause a traceback, or show another list than the requested one."""
+        for path, status in {
+            "nodes/n1": 404,
+            "topics/orders/0": 404,
+            "schedules/missing": 404,
+            "schedules": 200,
+            "topics?sort=colour": 400,
+            "topics?page=0": 400,
+            "topics?rows=x": 400,
+            "topics?rows=500": 200,
+            "topics?rows=501": 400,
+        }.items():
+            self.assertEqual(self.status(self.console.report(path, self.me)), status, path)
+        for path in "/api", "/other/cluster":
+            self.assertRaises(BadRequest, self.console.follow, {"watch": [path]}, "", self.me)
+
+    def test_records_of_one_millisecond_are_in_order(self):
+        """If this failed, the newest record of a batch would not be the first result."""
+        append(self.node, "orders", b"a", b"b")
+        self.assertEqual([line["record"]["offset"] for line in finish(self.node, self.search())[:2]], [1, 0])
+
 
 class TokenTests(SynchronousTestCase):
     def test_a_token_is_valid_until_it_expires(self):

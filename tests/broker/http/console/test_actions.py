@@ -7,10 +7,12 @@ import time
 from twisted.internet.defer import succeed
 
 from nebula.broker.http.console.internal_calls import InternalCalls
+from nebula.broker.http.console.tables import BadRequest
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
+from nebula.records.schedules import schedule_topic
 from nebula.wire import errors
 from tests.broker.http.console.test_console import ConsoleCase
-from tests.broker.http.nodes import ROOT, SECURED, InterceptedCalls, acl, append, stored
+from tests.broker.http.nodes import ROOT, SECURED, InterceptedCalls, acl, append, finish, stored
 
 TIER = "quick"
 LIMIT = "share.delivery.count.limit"
@@ -142,3 +144,38 @@ class EffectTests(ConsoleCase):
         self.assertEqual(self.refused("group-reset", **reset).status, 409)
         topics = [{"topic_name": "orders", "partitions": [{"partition_index": 0, "start_offset": 3}]}]
         self.assertEqual(kafka.bodies("AlterShareGroupOffsets"), [{"group_id": "jobs", "topics": topics}])
+
+    def test_the_response_says_what_happens(self):
+        """If this failed, a preview would read like a change, or the command beside it would do something else."""
+        self.node.create(schedule_topic("orders"), cleanup_policy="compact")
+        reset = {"group": "g", "topic": "orders"}
+        for name, body, wanted in (
+            ("topic-delete", {"topic": "orders"}, "and pending schedules would be deleted"),
+            ("group-delete", {"group": "g"}, "would be deleted"),
+            (
+                "group-configure",
+                {"group": "g", "configs": {LIMIT: None}},
+                "would be changed. nebula group alter g --unset",
+            ),
+            (
+                "group-reset",
+                reset | {"to": {"0": 3}},
+                "would skip 2 records of orders. nebula group reset g -t orders -p 0 --to 3",
+            ),
+            ("group-reset", reset | {"to": 1, "partition": 0}, "again. nebula group reset g -t orders -p 0 --to @1000"),
+            ("right-add", READ | {"host": "127.0.0.9"}, "read topic orders --host 127.0.0.9"),
+        ):
+            self.assertIn(wanted, "{text} {command}".format(**self.act(name, **body, preview=True)))
+        self.assertIn("n1 transfers", self.act("node-yield", node="n1")["text"])
+        self.assertIn("orders", str(self.refused("topic-create", topic="orders")))
+        self.assertEqual(
+            self.failureResultOf(self.console.act("topic-delete", None, ROOT), BadRequest).value.status, 400
+        )
+
+    def test_a_group_without_a_coordinator_is_not_changed(self):
+        """If this failed, an outage would look like a group without offsets, or like a finished deletion."""
+        self.patch(self.node.cluster, "live_leader", lambda _group: (None, 1))
+        refused = self.assertRaises(
+            BadRequest, finish, self.node, self.console.act("group-delete", {"group": "g"}, ROOT)
+        )
+        self.assertEqual((refused.status, str(refused)), (503, "g has no coordinator right now."))

@@ -81,3 +81,21 @@ class FollowerTests(SynchronousTestCase):
         """Broken: one page has a node make answers without end."""
         self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/api/cluster"] * (MAX_WATCHED_PATHS + 1))
         self.assertRaises(BadRequest, LiveStream, READER, "", [], ["/metrics"])
+
+    def test_lost_events_are_reported(self) -> None:
+        """If this failed, a filtered stream would look complete although events were lost."""
+        _, told = self.follow(kinds=("raft",))
+        for number, what, gone_since in (1, "dead", 1), (3, "left", 1), (4, "alive", None):
+            self.events.add(
+                {"events": [{"id": number, "ts": number, "node": "n1", "kind": "gossip", "type": what, "to": "n2"}]}
+            )
+            self.told()
+            self.assertEqual(self.events.gone("n2"), gone_since)
+        self.assertEqual(told, [("gap", {"gap": {"node": "n1", "after": 1, "before": 3}})])
+
+    def test_a_stream_that_ends_before_it_begins(self) -> None:
+        """If this failed, a page that is closed at once would have the cluster polled for ever."""
+        follower = LiveStream(READER, "", [], [])
+        self.followers.remove(follower)
+        self.followers.add(follower)
+        self.assertFalse(self.told())

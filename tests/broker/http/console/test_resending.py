@@ -6,7 +6,7 @@ from unittest import mock
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.http.console import record_actions
+from nebula.broker.http.console import partition_search, record_actions
 from nebula.cluster.access.acls import AddRules
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
 from tests.broker.http.console.test_console import ConsoleCase
@@ -143,3 +143,17 @@ class ResendTests(ConsoleCase):
             self.assert_refused(403)
             self.act("group-reset", group="dead-resent", topic="dead", to="latest")
         self.assertEqual([(each.value, *each.headers) for each in stored(self.node, "orders")], [(b"original",)] * 3)
+
+    def test_progress_is_kept_by_topic(self):
+        """If this failed, the group's offset in another topic would make a resend skip letters."""
+        append(self.node, "orders", b"original")
+        self.act("group-reset", group="dead-resent", topic="orders", to="latest")
+        self.letter(b"a")
+        self.letter(None, "orders 9 0")
+        self.assertIn("1 record went back to orders. Skipped: 1 record", self.resend())
+
+    def test_decoded_text_is_never_published(self):
+        """If this failed, a leader of an older release would cause records to be sent back corrupted."""
+        self.letter(b"text")
+        self.patch(partition_search, "RAW", "a flag that the older release ignores")
+        self.assert_refused(409)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 from twisted.internet.defer import succeed
 
 from nebula.broker.http.console import transactions
@@ -138,3 +140,16 @@ class TransactionTests(ReportedCase):
         self.assertEqual([self.refusal(self.abort(name)).status for name in ("7", "9", "10")], [404] * 3)
         del self.reports["n2"]
         self.assertEqual((self.refusal(self.abort("7")).status, self.calls.markers), (503, []))
+
+    def test_a_node_also_reports_transactions_that_are_ending(self):
+        """If this failed, a transaction that is being committed would look abandoned, and could be aborted."""
+        rows = {
+            name: Mock(started_ms=1000 * number, producer_id=number, status=Mock(label=state), timeout_ms=60_000)
+            for number, name, state in ((1, "a", "Ongoing"), (2, "b", "PrepareCommit"))
+        }
+        shard, held = Mock(wall_ms=lambda: 5000, ongoing=["a"], ending=["b"], rows=rows), []
+        checks = Mock(held=lambda: held, note_open=lambda: succeed(held.append((Mock(producer_id=1, tp=("t", 0)), 4))))
+        self.assertEqual(
+            self.successResultOf(transactions.open_here(Mock(shards=lambda: [shard]), checks)),
+            {"coordinated": [(4, 1, "a", "Ongoing", 60), (3, 2, "b", "PrepareCommit", 60)], "held": [(4, 1, "t", 0)]},
+        )

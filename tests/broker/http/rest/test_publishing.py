@@ -5,9 +5,10 @@ from __future__ import annotations
 import base64
 import json
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 
 from nebula import wire
+from nebula.broker.control.change_refusals import TooManyPartitions
 from nebula.broker.http.rest import posted
 from nebula.broker.http.rest.calls import forward_kafka_request
 from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
@@ -160,6 +161,30 @@ class PublishingTests(RestCase):
         frame = base64.b64encode(b"".join(wire.encode_request(wire.NUMBERS["DeleteTopics"], 4, 0, "c", body))[4:])
         asked = self.node.peer_calls.ask("n1", forward_kafka_request, frame.decode(), "User:root", "127.0.0.1")
         self.assertIn("not forwarded", str(self.assertRaises(NebulaError, finish, self.node, asked)))
+
+    def test_a_request_is_forwarded_to_the_leader_as_its_sender(self):
+        """If this failed, another node would execute the request with other permissions, or not get it."""
+        ask, receivers = self.node.peer_calls.ask, []
+        self.reply(f"{POST}?partition=0")
+        self.patch(self.node.peer_calls, "ask", lambda node, *call: receivers.append(node) or ask("n1", *call))
+        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
+        self.assertEqual((self.json(f"{POST}?partition=0")["offset"], receivers), (1, ["n2"]))
+        self.assertEqual(self.kafka.callers(), {("User:root", "/127.0.0.7", "http")})
+
+    def test_a_topic_that_cannot_be_created(self):
+        """If this failed, a request would wait for ever without a controller, or retry at the partition limit."""
+        for refusal, seconds in (TooManyPartitions("too many"), 0), (None, RETRY_TIMEOUT_S):
+            self.patch(self.node.broker.topics, "first_use", lambda _name: succeed(refusal))
+            began = self.node.clock.seconds()
+            self.assertEqual(self.status("POST /topics/new/records"), 503)
+            self.assertApproximates(self.node.clock.seconds() - began, seconds, 2)
+
+    def test_headers_of_responses(self):
+        """If this failed, a client would not learn that its lines were stored as one value, or which methods exist."""
+        self.assertEqual(
+            self.reply(POST, b"{}", content_type="application/jsonl").headers, {"nebula-notice": posted.STORED_WHOLE}
+        )
+        self.assertEqual(self.reply("PUT /topics/orders/records").headers, {"allow": "GET, HEAD, POST"})
 
 
 class PermissionTests(RestCase):

@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 
+from twisted.internet.defer import maybeDeferred
+
 from nebula.broker.http.console.console_users import CredentialsRequired
 from nebula.broker.http.rest import records, table_process
 from nebula.broker.http.source import EVENTS, RecordRequestRefused
@@ -22,8 +24,6 @@ GET = "GET /topics/orders/records"
 class ReadingCase(RestCase):
     """Partition 0 has the values a, b and c, and partition 1 has x."""
 
-    settings = SECURED
-
     def setUp(self):
         super().setUp()
         append(self.node, "orders", b"a", b"b", b"c")
@@ -37,6 +37,8 @@ class ReadingCase(RestCase):
 
 
 class RangeTests(ReadingCase):
+    settings = SECURED
+
     def test_ranges(self):
         """If this failed, a response would lack records of the requested range, or have others."""
         for query, wanted in {
@@ -138,6 +140,18 @@ class RangeTests(ReadingCase):
         self.rest.stop()
         self.assertTrue(self.processes[-1].stopped)
 
+    def test_an_empty_response_ends_a_range_only_at_its_end(self):
+        """If this failed, a new leader that lags for a moment would silently truncate a download."""
+        for stable, wanted in (2, "abcx"), (3, "x"):
+
+            def without_records(response):
+                self.kafka.handlers.clear()
+                response["responses"][0]["partitions"][0].update(records=b"", last_stable_offset=stable)
+                return response
+
+            self.kafka.handlers["Fetch"] = lambda _body, execute: maybeDeferred(execute).addCallback(without_records)
+            self.assertEqual(self.values(self.reply(GET)), wanted)
+
 
 class StreamTests(ReadingCase):
     def test_a_stream_resumes_after_its_last_event(self):
@@ -203,3 +217,14 @@ class TableTests(ReadingCase):
         self.assertEqual(self.rows(f"{last}&decode")[0]["value"], {"id": 7})
         self.assertIsInstance(self.rows(last)[0]["value"], str)
         self.assertEqual(self.rows(f"{last}&format=ndjson")[0]["id"], 7)
+
+    def test_records_beyond_the_sample(self):
+        """If this failed, only the first records would determine the types, or a large file be escaped silently."""
+        self.patch(table_process, "SAMPLED", 1)
+        self.node.create("t")
+        append(self.node, "t", framed(self.register("orders-value", record(ID)), b"\x0e"), b'{"id": 1.5}')
+        self.assertEqual([row["id"] for row in self.rows("format=ndjson", "t")], [7, 1.5])
+        self.patch(table_process, "KEPT", 0)
+        self.assertEqual(
+            [bool(self.reply(f"{GET}?format={form}").headers) for form in ("csv", "ndjson")], [True, False]
+        )

@@ -126,6 +126,18 @@ class ChangeTests(RestCase):
         self.node.create(SCHEMAS_TOPIC, cleanup_policy="compact", max_message_bytes="100")
         self.assertEqual(self.register("a", "int"), TOO_LARGE)
 
+    def test_a_hung_leader_is_awaited_until_another_is_elected(self):
+        """If this failed, a failover would leave a change waiting, or a slow leader would be abandoned."""
+        self.register("a", "int")
+        self.patch(self.node.cluster, "ask_leader", lambda *_: Deferred())
+        self.patch(self.node.cluster, "live_leader", leader := mock.Mock(return_value=("n2", 1)))
+        waiting = self.send("DELETE /subjects/a")
+        for name in "n2", None, "n3":
+            self.assertNoResult(waiting)
+            leader.return_value = name, 1
+            self.node.clock.advance(1)
+        self.assertEqual(json.loads(self.successResultOf(waiting).body)["error_code"], OUTCOME_UNKNOWN)
+
 
 class DecodingTests(RestCase):
     def test_a_number_is_not_taken_for_another_topics_record(self):
