@@ -7,14 +7,18 @@ from io import StringIO
 from unittest import mock
 
 import twisted.internet
+from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import tap
 from nebula.broker import node
+from nebula.broker.http import server
+from nebula.broker.network import listeners
 from nebula.broker.process import blocked_loop, reactor, signals
 from nebula.broker.process.supervisor import Supervisor
 from nebula.cli.first_start import FirstStart
 from nebula.model import AddressUnavailable, StartRefused
+from nebula.supervisor import entry, notices
 from nebula.supervisor.machine import Machine
 
 TIER = "quick"
@@ -37,6 +41,14 @@ class OptionTests(TapCase):
     def test_flags_are_off_unless_given(self):
         """If this failed, a node would be open to the network without --insecure."""
         self.assertEqual([self.options(text).settings.insecure for text in ("", "--insecure")], [False, True])
+
+    def test_repeated_flags_keep_their_order(self):
+        """If this failed, a listener would be missing, or be advertised under the address of another."""
+        flags = "--listen-clients tcp:{0}:interface=127.0.0.1 --advertise localhost:{0} "
+        settings = self.options(flags.format(11551) + flags.format(11552)).settings
+        self.assertEqual(
+            (len(settings.listen_clients), settings.advertise), (2, ("localhost:11551", "localhost:11552"))
+        )
 
     def test_invalid_arguments_exit_with_1(self):
         """If this failed, a node would start although a part of its command line was not understood."""
@@ -128,3 +140,30 @@ class ServiceTests(TapCase):
         for nodes, count in ((["n1"], 0), (["n1", "n2"], 5)):
             self.node.view.state.nodes = nodes
             self.assertEqual(disconnect(), count)
+
+    def test_a_worker_node_notifies_its_supervisor_instead_of_systemd(self):
+        """If this failed, one worker node would make the machine ready, or catch up without asking its replicas."""
+        os.environ["NOTIFY_SOCKET"] = "/unused"
+        self.patch(entry, "is_supervised", lambda: True)
+        self.patch(notices, "os", self.process)
+        self.assertEqual(self.attached(), [notices.WorkerNotices, notices.CaughtUpNotice])
+        for missing in (["it lags"], []):
+            self.node.health.ready.return_value = succeed(missing)
+            self.node.attached[-2].ready()
+            self.assertEqual(self.process.write.called, not missing)
+
+    def test_the_http_server_gets_the_security_of_its_node(self):
+        """If this failed, a secured node would serve HTTP without TLS or authentication, or a disabled console."""
+        listener, http = mock.Mock(), self.enterContext(mock.patch.object(server, "HttpServer"))
+        self.patch(listeners, "http_listener", lambda _settings, _reactor: listener)
+        for console, trust in (("off", None), ("read", "a CA")):
+            self.node.listeners.trust = listener.tls = trust
+            self.assertIn(http.return_value, self.start(f"--console {console}").attached)
+            (_observer, listen, *_rest), given = http.call_args
+            listen("factory")
+            self.assertEqual((given["has_tls"](), given["console"] is None), (bool(trust), console == "off"))
+        listener.secure.assert_called_once_with("a CA", plain_too=True)
+        for name, method, arguments in (("check", "admit", "abc"), ("prove", "prove", "ab")):
+            guard = getattr(self.node.console, method)
+            self.assertIs(given[name](*arguments), guard.return_value)
+            guard.assert_called_once_with(*arguments)

@@ -133,6 +133,8 @@ class CommandCase(SynchronousTestCase):
             os.environ.pop(name, None)
 
     def file(self, name, text):
+        """Write a file that only its owner can read, as secrets require. Return its path."""
+        (self.folder / name).touch(0o600)
         (self.folder / name).write_text(text)
         return str(self.folder / name)
 

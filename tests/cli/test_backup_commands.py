@@ -4,14 +4,18 @@ import os
 import shutil
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from unittest import mock
 
+from nebula import buckets
 from nebula.backup import checking, making, tier_recovery
 from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.places import IN_BUCKET, BackupFile
+from nebula.backup.places import IN_BUCKET, BackupFile, place_at
+from nebula.backup.restoring import Restorer
 from nebula.backup.tier_references import TierListing
 from nebula.cli import backup
 from nebula.cli.bucket_access import is_url
+from nebula.client import NebulaClient
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.testing import Broker
 from tests.backup.test_tier_references import MemoryStore
@@ -55,10 +59,18 @@ class StoredBackupTests(CommandCase):
         self.expect(0, f"backup check {self.folder}", "not verified: some offsets")
         self.expect(1, f"backup check {self.folder} --strict", "lacks some offsets")
 
+    def test_the_cloud_role_is_used_only_on_request(self):
+        """If this failed, a command would use other credentials than were named."""
+        with mock.patch.object(buckets, "open_bucket", side_effect=buckets.InvalidBucket("no keys")) as opened:
+            for option, access in (("--s3-keys-file keys", ("keys", False)), ("--s3-role", (None, True))):
+                self.expect(2, f"backup check s3://events {option}", "no keys")
+                self.assertEqual(opened.call_args.args, ("s3://events", *access))
+
     def test_urls_are_not_directories(self):
         """If this failed, a mistyped URL would put the backup on the local disk."""
         urls, paths = ["s3://a/b", "S3:/a", "gs://a"], ["s3", "C://kept", "kept:today", "./a://b"]
         self.assertEqual(list(filter(is_url, urls + paths)), urls)
+        self.patch(backup, "bucket_at", lambda *_arguments: self.fail("a directory is taken for a bucket"))
         self.store(EMPTY)
         for option in ("--s3-role", "--s3-keys-file keys"):
             self.expect(2, f"backup list {self.folder} {option}", "is not a bucket")
@@ -92,6 +104,8 @@ class CreationTests(NodeCase):
         self.assertEqual(self.columns(0, f"backup list {self.place}", "moment"), [(made,) for made in recorded[1:]])
         self.client.create_topic("other", 1)
         self.expect(0, f"{create} -t orders", "has 1 topic")
+        with place_at(str(self.place)).alone():  # another backup is in progress
+            self.expect(1, create)
         self.patch(ClusterAccess, "all_groups", lambda _access: respond(TimedOut()))
         self.expect(1, create, "everything except")
         self.assertEqual(len(recorded), 3)
@@ -143,6 +157,22 @@ class RestoreTests(NodeCase):
         self.expect(0, f"backup restore {self.place} -t orders=early --at {moment}")
         self.assertEqual(self.values("early"), ["first"])
         self.expect(1, f"backup restore {self.place} -t orders=late", "except for")
+
+    def test_doubts_about_the_file_and_the_cluster(self):
+        """If this failed, a restore would succeed with an outdated restore point, with defaults that delete its
+        records, or partly in another cluster."""
+        restore = f"backup restore {self.place}.tar -t orders=copy"
+        self.expect(0, f"backup create {self.place}.tar")
+        self.patch(BackupFile, "corruption", lambda *_arguments: "a header is corrupt")
+        self.expect(1, f"{restore} --dry-run", "warning: a header is corrupt", "would lack any newer restore point")
+        self.patch(ClusterAccess, "defaults", lambda _access: {"log.retention.ms": "5"})
+        self.expect(0, f"{restore} --dry-run --at 1s", "defaults could delete restored records")
+
+        def fail_over(*_arguments, **_options):
+            self.patch(NebulaClient, "cluster_id", lambda _client: "another")
+
+        self.patch(Restorer, "finish", fail_over)
+        self.expect(1, f"{restore} --at 1s", "now belongs to the cluster another")
 
     def test_options_for_buckets(self):
         """If this failed, an option would be ignored, or retention would delete the recovered records again."""

@@ -40,6 +40,23 @@ class ExitStatusTests(FakeClusterCase):
         self.assertEqual(self.assertRaises(SystemExit, self.expect, 75, "user list").code, 75)
         self.expect(2, "user")
 
+    def test_options_of_other_tools(self):
+        """If this failed, a hint would name an option that the command does not have."""
+        for command, phrase in (
+            (f"-b {ADDRESS} doctor", "Put it after the command"),
+            ("doctor --broker-list a", "Use -b"),
+            ("consume --topic a", "positional argument"),
+            ("consume a --offset 1", "Use -s"),
+        ):
+            self.expect(2, command, phrase)
+        self.expect(2, "doctor --topic", without=["positional"])
+        self.expect(2, "doctor --offset", without=["Use -s"])
+
+    def test_help_runs_no_command(self):
+        """If this failed, asking for help would delete a topic."""
+        self.expect(0, "help topic delete orders --yes", "Usage: nebula topic delete")
+        self.expect(0, "topic help", "Usage: nebula topic [")
+
     def test_the_process_exits_with_the_status(self):
         """If this failed, every failed command would exit with 0."""
         self.patch(main, "open_streams", lambda: None)

@@ -161,6 +161,16 @@ class NodeTests(DoctorCase):
         self.reports["ready"] = {1: {"missing": []}, 2: {"missing": []}}.get
         self.assert_findings(0, {"ready n3": "unknown"})
 
+    def test_a_verdict_that_has_become_bad_stays(self):
+        """If this failed, the command would say that a cluster has quorum which has just lost it."""
+        self.reports["ready"] = lambda _node: self.verdict.update(status="bad") or {"missing": ["it lags"]}
+        self.expect(10, "doctor", without=["has quorum"])
+
+    def test_a_problem_that_moves_to_another_node(self):
+        """If this failed, a node that has recovered would be blamed."""
+        self.reports["ready"] = lambda node: {"missing": ["it lags"] if node == (2 if self.time.elapsed else 3) else []}
+        self.expect(10, "doctor", "state is changing", "n2: it lags", without=["n3"])
+
     def test_a_drained_node(self):
         """If this failed, the command would advise removing a node that still has replicas."""
         for replicas, phrase in ((1, "Finish with `nebula members drain n3`"), (0, "Stop and remove")):

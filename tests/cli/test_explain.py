@@ -1,5 +1,8 @@
 """The statements of `nebula explain` and `nebula raft` about partitions and groups."""
 
+from functools import partial
+
+from nebula.cli import raft
 from nebula.cli.raft import PAGE
 from nebula.cli.reports import fetch_report_rows
 from nebula.client import GroupInfo, Lag, MemberInfo, OpenTransaction, TopicPartition
@@ -122,6 +125,15 @@ class RaftTests(FakeClusterCase):
         rows = self.columns(0, "raft orders-0", "behind", "peers_behind")
         self.assertEqual(rows, [(0, {"n2": 3}), (3, None), (None, None)])
         self.assertIn("topic=orders&partition=0", self.paths[-1])
+
+    def test_watching_one_topic(self):
+        """If this failed, events would be repeated, lost without a notice, or shown for other topics."""
+        events = [("event", {"ts": NOW, "group": group}) for group in ("orders-0", "orders-new-0")]
+        news = {"last_event": "e7", "entries": [*events, ("gap", {"gap": {"node": "n2"}})]}
+        self.reports |= {"map": {}, "events?": news, "events?after=e7": KeyboardInterrupt()}
+        self.patch(raft, "follow", partial(raft.follow, sleep=self.time.sleep))
+        for name in ("orders", "orders-0"):
+            self.expect(130, f"raft -w {name}", "group=orders-0", "n2: some events were lost", without=["orders-new"])
 
     def test_all_pages_are_fetched(self):
         """If this failed, a large cluster's lists would end after the first page."""

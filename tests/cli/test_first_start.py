@@ -64,6 +64,17 @@ class FirstStartTests(SynchronousTestCase):
         with open(kept.password_file) as file:
             self.assertEqual(file.read(), "former")
 
+    def test_each_former_context_keeps_its_own_files(self) -> None:
+        """If this failed, a context that is set aside would trust another CA, or replace an earlier one."""
+        home = os.path.abspath(self.mktemp())
+        self.begin(home)
+        with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
+            contexts.save(self.context._replace(ca="system"))
+            self.begin(home)
+            self.begin(home)
+            authorities = [os.path.basename(contexts.load(name).ca) for name in contexts.names()]
+        self.assertEqual(authorities, ["admin.pem", "system", "admin-2.pem"])
+
     def test_no_home(self) -> None:
         """Broken: a system user without a home directory ends the node at its first start,
         or is not told what to type."""

@@ -31,6 +31,7 @@ class GroupCase(Live):
 class GroupTests(GroupCase):
     """Consumer groups."""
 
+    @in_tier("gate")
     async def test_lag_and_members(self) -> None:
         """Broken: a group is told to be behind by records that were deleted, or its rebalances are not told."""
         await self.good("topic", "create", "trimmed", "-p", "1")
@@ -133,6 +134,7 @@ class TopicTests(Live):
         self.assertLess(ago, 60)
         self.assertRegex((await self.good("topic", "list")).out, r"LAST RECORD[^\n]*\nlate .* seconds? ago")
 
+    @in_tier("gate")
     async def test_ends_that_nobody_tells(self) -> None:
         """Broken: during an election a partition is said to be empty,
         to somebody who is about to delete its records."""
@@ -141,6 +143,7 @@ class TopicTests(Live):
             self.assertIn("an unknown number of", (await self.good("topic", "trim", "untold", "0", "end")).err)
             self.assertNotIn("0 records", (await self.good("explain", "untold")).out)
 
+    @in_tier("gate")
     async def test_units_and_places(self) -> None:
         """Broken: three days are typed as 259200000, and configs that somebody set are hidden."""
         await self.good("topic", "create", "orders", "-p", "2", "-c", "retention.ms=3d", "-c", "segment.bytes=64m")
@@ -266,6 +269,7 @@ class TailingTests(Live):
         )
         self.assertEqual((await self.good("consume", "orders", "-e", "-f", "%s %h")).out, "x kind=a")
 
+    @in_tier("gate")
     async def test_slips(self) -> None:
         """Broken: a mistyped topic is waited for without a word, and a text without -m is a file that is missing."""
         await self.good("topic", "create", "orders")

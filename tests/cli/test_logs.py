@@ -8,6 +8,7 @@ import os
 import shutil
 from glob import glob
 from itertools import islice
+from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -19,7 +20,7 @@ from nebula.records.control import ends_transaction, term_marker
 from nebula.records.entries import DATA, TERM_MARKER, Entry, StartRecord
 from nebula.records.record import build_batch
 from nebula.storage import NebulaLog, SyncMarks
-from nebula.storage.layout import NodeLayout, name_file
+from nebula.storage.layout import LogLayout, NodeLayout, name_file
 from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.support.simulator.host import ManualHost
@@ -115,6 +116,22 @@ class LogTests(SynchronousTestCase):
                 file.seek(300)
                 file.write(byte)
         self.assertEqual(before.keys(), set(os.listdir(self.directory)))
+
+    def test_each_partition_has_its_own_state(self) -> None:
+        """If this failed, a later partition would hide a corrupt one, or one that lacks records be called ok."""
+        other = shutil.copytree(self.directory, NodeLayout(self.data).log(2, "u-0"))
+        Path(LogLayout(other).quarantine).touch()
+        segment = Path(self.directory, self.segments()[0])
+        segment.write_bytes(segment.read_bytes().replace(b"line", b"lime", 1))
+        ran = nebula("log", "verify", self.data, "-o", "json")
+        self.assertEqual(
+            (ran.code, [row["state"] for row in json.loads(ran.out)]), (10, ["DAMAGED", "waits for repair"])
+        )
+
+    def test_the_log_of_the_controller_is_not_dumped_verbatim(self) -> None:
+        """If this failed, a dump for a bug report would contain the users' credentials."""
+        path = shutil.move(self.directory, NodeLayout(self.data).log(0, "controller"))
+        self.assertIn("value=66 bytes of an unknown kind", nebula("log", "dump", path, "-n", "1").out)
 
     def test_rot_behind_the_checkpoint(self) -> None:
         """If this failed, rot in what was published last would be called a healthy end;

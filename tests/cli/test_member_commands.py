@@ -104,6 +104,7 @@ class DrainTests(FakeClusterCase):
     def test_a_node_that_is_down(self):
         """If this failed, the command would send its order to the stopped node, or wait for its vote."""
         self.stop_node(1)
+        self.expect(0, "members drain n1", without=["cannot move"], changes=None)
         changes = [("order", 2, "drain", "n1"), ("move_replicas", {TP: [2]})]
         self.topics["orders"] = [partition(0, (1,))]
         self.expect(0, "members drain n1", "orders-0 cannot move without it", "to remove it", changes=changes)

@@ -132,7 +132,8 @@ class VerificationTests(MirrorCase):
         """If this failed, a mirror that differs from its source would be verified."""
         for output in ("table", "json"):
             self.results()
-            self.expect(0, f"mirror verify old -o {output}", "compared", "verified old")
+            ran = self.expect(0, f"mirror verify old -o {output}", "compared", "verified old")
+            self.assertEqual(ran.out.startswith("{"), output == "json")
             self.results("it differs")
             self.expect(1, f"mirror verify old -o {output}", "it differs", without=["verified old"])
         self.results()

@@ -1,5 +1,6 @@
 """The records that `nebula produce` sends, and those that `nebula consume` prints and commits."""
 
+import json
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
 
@@ -74,6 +75,10 @@ class ProduceTests(FakeClusterCase):
 
     def test_a_benchmark_counts_only_acknowledged_records(self):
         """If this failed, refused records would be reported as throughput."""
+        for command, count in (("publish new -n 2", 2), ("latency new -r 10 -t 0.1", 1)):
+            self.responses["publish_later"] = finished(STORED)
+            self.expect(0, f"bench {command} -o json", f'"records": {count},', changes=None)
+            self.assertEqual(self.client.changes[0], ("create_topic", "new"))
         self.responses["publish_later"] = finished(NotAuthorised())
         for command in ("publish orders -n 2", "latency orders -r 10 -t 0.1"):
             self.assertEqual(self.expect(1, f"bench {command}", "NotAuthorised", changes=None).out, "")
@@ -137,6 +142,30 @@ class ConsumeTests(FakeClusterCase):
         ):
             self.assertEqual(self.expect(0, f"consume orders {options}").out.split(), printed.split())
         self.expect(0, "consume order", "Did you mean 'orders'")
+
+    def test_values_are_decoded_only_where_that_is_expected(self):
+        """If this failed, a copy through a pipe would change its values, or an invalid record end the command."""
+        values = [b"\0\0\0\0\1" + text for text in (b"[1]", b"[", b"[")]
+        topics = {("orders",): [self.records[0]._replace(value=value) for value in values]}
+        self.responses["consume"] = lambda names, *_range, **_options: FakeRecords(topics[names], [])
+        self.topics["_schemas"] = []
+        key = {"keytype": "SCHEMA", "subject": "orders-value", "version": 1, "magic": 1}
+        foreign = {"subject": "orders-value", "version": 1, "id": 1, "schemaType": "JSON", "schema": "{}"}
+        own = foreign | {"guid": "00000000-0000-0000-0000-000000000001"}
+        for schema, option, is_decoded in (
+            (own, "", True),
+            (own, "-r", False),
+            (own, "-J", False),
+            (own, "--no-decode", False),
+            (foreign, "", False),
+            (foreign, "--decode", True),
+        ):
+            topics["_schemas"] = [
+                Message("_schemas", 0, 0, 0, json.dumps(key).encode(), json.dumps(schema).encode(), ())
+            ]
+            ran = self.expect(0, f"consume orders -f '%s %S,' {option}")
+            outcome = ran.out.startswith("[1] 8,\0"), ran.err.count("could not be decoded")
+            self.assertEqual(outcome, (is_decoded, int(is_decoded)), (option, ran))
 
     def test_contradicting_options(self):
         """If this failed, a group would commit records outside the range that was named."""

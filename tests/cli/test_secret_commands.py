@@ -64,6 +64,12 @@ class RotationTests(FakeClusterCase):
         self.rotate(0, "run `nebula login`")
         self.assertEqual((self.password.read_text(), self.authority.read_text()), before)
 
+    def test_a_password_of_ones_own_stays(self):
+        """If this failed, a password that does not depend on the secret would get a successor that never works."""
+        self.reports["security"] = security(OLD, first_login=False)
+        self.rotate(1)
+        self.assertEqual(self.password.read_text().split(), [admin_password(OLD)])
+
     def test_no_success_while_the_old_secret_may_count(self):
         """If this failed, a leaked secret would be called invalid while a node accepts it."""
         for report in (
@@ -96,6 +102,13 @@ class RotationTests(FakeClusterCase):
         self.after_order = lambda _node: security(self.ordered[0] if self.ordered[1:] else OLD)
         self.expect(0, "members remove n1 --expel --yes", without=["drain"], changes=None)
         self.assertEqual(self.client.changes, [("order", 2, "rotate/1", self.ordered[0].reveal())] * 2)
+
+    def test_an_outage_during_the_rotation(self):
+        """If this failed, a lost connection would end the wait, or count as its success."""
+        self.responses["cluster_id"] = in_turn(None, TimedOut(), None)
+        self.rotate(0)
+        self.responses["cluster_id"] = in_turn(None, TimedOut())
+        self.rotate(1, "waiting for a response (")
 
     def test_a_concurrent_rotation(self):
         """If this failed, two administrators would overwrite each other's secret."""
@@ -136,7 +149,6 @@ class LoginTests(CommandCase):
     def log_in(self, status, response, *phrases, options="", **checks):
         self.patch(client, "NebulaClient", lambda *_brokers, **_settings: FakeClient({"cluster_id": response}))
         path = self.file("secret", OLD.reveal())
-        os.chmod(path, 0o600)
         self.expect(status, f"login {path} {options}", *phrases, **checks)
 
     def test_refused_credentials_are_not_saved(self):

@@ -1,10 +1,14 @@
 """The output files and exit statuses of `nebula sql`."""
 
 import json
+from contextlib import chdir
 from types import SimpleNamespace
+
+import pyarrow as pa
 
 from nebula.buckets import StoreError
 from nebula.cli import sql
+from nebula.cli.sql_topics import INFINITY, TopicStream
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables.writing import TableWriter
 from nebula.testing import Broker
@@ -60,6 +64,19 @@ class OutputTests(FakeClusterCase):
             self.patch(sql.SqlQuery, "answer", answer)
             self.expect(status, "sql 'select 1'")
 
+    def test_values_keep_their_meaning(self):
+        """If this failed, an export would lose one of two equally named columns, or garble a type."""
+        query = "sql \"select 1 a, 2 a, {'b': ['101'::bit]} c, interval 1 day d\" -o json"
+        (row,) = json.loads(self.expect(0, query, "made unique").out)
+        self.assertEqual(list(row.values()), [1, 2, {"b": ["101"]}, "1 day"])
+
+    def test_a_file_is_not_read_in_the_place_of_a_topic(self):
+        """If this failed, a file in the current directory would answer a query about a topic."""
+        self.file("orders.csv", "a\n1")
+        with chdir(self.folder):
+            self.expect(1, "sql 'from orders.csv'", "is ambiguous")
+            self.expect(1, """sql 'from "orders.csv"'""", "there is no topic")
+
     def test_unknown_and_ambiguous_topics(self):
         """If this failed, a query would read another topic than was meant."""
         self.topics = {"orders": [], "Orders": []}
@@ -77,3 +94,12 @@ class TopicTests(CommandCase):
         query = "sql 'select n from Orders' --values json"
         self.assertEqual(self.columns(0, f"{query} -s 1 -u 3", "n"), [(1,), (2,)])
         self.expect(1, f"{query} --thorough", "RecordSchemaMismatch")
+
+    def test_names_and_times_that_duckdb_would_misread(self):
+        """If this failed, a query would read another field, or a distant time would overflow."""
+        last = INFINITY // 1000
+        times = pa.array([last, last + 1, -last - 1], pa.timestamp("ms", "UTC"))
+        batches, notices = pa.table({"t": times, "a": [1] * 3, "A": [2] * 3}).to_reader(), []
+        table = pa.table(TopicStream(batches, notices.append))
+        self.assertEqual(table["t"].cast(pa.int64()).to_pylist(), [last * 1000, INFINITY, -INFINITY])
+        self.assertEqual(({"a", "A"} & set(table.column_names), len(notices)), (set(), 2))

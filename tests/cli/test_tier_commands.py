@@ -86,7 +86,7 @@ class AdoptionTests(CheckCase):
             self.expect(1, "tier adopt --accept-missing", phrase)
 
 
-class SkipTests(FakeClusterCase):
+class LostObjectTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
         holes = [[10, 20, "missing"], [30, 40, "unreadable"], [50, 60, "corrupt"]]
@@ -151,7 +151,7 @@ class PurgeTests(FakeClusterCase):
         self.expect(0, "tier purge orders", "would remove", "1970-01-02T00:00:00Z", without=["clicks"])
         self.assertEqual(self.columns(0, "tier purge", "topic", without=["would"]), [("orders",), ("clicks",)])
         self.expect(2, "tier purge --yes")
-        self.expect(0, "tier purge other --yes", "no object of other awaits removal")
+        self.expect(0, "tier purge other --yes", "no object of other awaits removal", without=["would"])
 
     def test_success_follows_the_removal(self):
         """If this failed, another topic would be purged, or objects called removed when only their name is."""

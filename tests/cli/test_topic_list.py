@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.client.server import Server
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -34,6 +35,7 @@ class TopicListTests(SynchronousTestCase):
         self.assertEqual(counts[0], counts[1])
 
 
+@in_tier("gate")
 class BenchTests(SynchronousTestCase):
     """Against a node on which publishing creates no topic, as where clients log in."""
 

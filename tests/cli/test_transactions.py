@@ -66,6 +66,7 @@ class TransactionTests(Live):
 
     size = 1
 
+    @in_tier("gate")
     async def test_found_and_aborted(self) -> None:
         """Broken: readers would wait, and nobody could say for whom, or end it."""
         await self.good("topic", "create", "orders", "-p", "2")

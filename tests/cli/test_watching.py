@@ -10,6 +10,7 @@ from nebula.cli.raft import Causes, changes, follow
 from nebula.errors import ConnectionRefused
 from tests.cli.live import Live
 from tests.cli.running import nebula
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -73,6 +74,7 @@ class WatchingTests(SynchronousTestCase):
         self.assertRaises(Enough, follow, Client(), None, False, lambda _seconds: None)
 
 
+@in_tier("gate")
 class RaftTests(Live):
     """Real nodes."""
 

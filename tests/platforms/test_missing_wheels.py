@@ -20,6 +20,7 @@ from nebula.cluster.groups import GroupError
 from nebula.errors import extras
 from nebula.records.partitioner import SEED, murmur2, murmur2_in_python
 from tests.support import ROOT
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -91,6 +92,7 @@ class InstallHintTests(SynchronousTestCase):
         Path(prefix, "pipx_metadata.json").touch()
         self.assertEqual(extras.install_hint("tables"), f"pipx inject {Path(prefix).name} {packages}")
 
+    @in_tier("gate")
     def test_nothing_is_installed_by_name(self) -> None:
         """Broken: a message or the manual tells people to install `nebula` from PyPI,
         where it could be anybody's package."""

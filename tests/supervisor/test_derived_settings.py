@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 import os
+from pathlib import Path
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import StartRefused
-from nebula.supervisor.derived_settings import unstarted, worker_settings
-from nebula.supervisor.names import machine_of, worker_name, worker_of
+from nebula.storage.layout import NodeLayout
+from nebula.supervisor.derived_settings import in_cluster, unstarted, worker_settings
+from nebula.supervisor.names import is_one_machine, machine_of, worker_name, worker_of
 
 TIER = "quick"
 
@@ -121,3 +123,15 @@ class WorkerSettingsTests(SynchronousTestCase):
         for number in (1, 2, 3):
             self.join_cluster(number)
         self.assertEqual(unstarted(machine), ["n1.w3"])
+
+    def test_data_without_a_cluster(self) -> None:
+        """If this failed, worker nodes would start before the first one has founded the cluster."""
+        os.makedirs(self.directory)
+        for text in ('{"cluster": ""}', "{}", "{", '{"cluster": "one"}'):
+            Path(NodeLayout(self.directory).identity).write_text(text)
+            self.assertEqual(in_cluster(self.machine(), 1), "one" in text)
+
+    def test_nodes_of_one_machine(self) -> None:
+        """If this failed, nodes that fail together would count as independent, or the other way round."""
+        clusters = [["n1"], ["n1", "n1.w2", "n1.w64"], ["n1", "n2.w2"], ["n1", "n1.w1"], []]
+        self.assertEqual(list(map(is_one_machine, clusters)), [True, True, False, False, False])
