@@ -308,7 +308,9 @@ class RegistrationTests(RegistryCase):
         for config in {"unknown": 1}, {"normalize": "yes"}, {"alias": "a" * api.MAX_CONFIG_LENGTH}:
             self.assertEqual(self.ask("PUT config", config), INVALID_CONFIG)
         self.assert_responses(
-            ("POST subjects/:.x:/versions", INT, INVALID_SUBJECT), ("PUT config", {"alias": "\ud800"}, 400)
+            ("POST subjects/a/versions", {}, INVALID_SCHEMA),
+            ("POST subjects/:.x:/versions", INT, INVALID_SUBJECT),
+            ("PUT config", {"alias": "\ud800"}, 400),
         )
         self.assertEqual(self.ask.register("a" * api.MAX_SUBJECT_LENGTH, "int", id=-1), (3, 1))
 
@@ -321,6 +323,7 @@ class RegistrationTests(RegistryCase):
             (api, "MAX_TOTAL_SCHEMA_BYTES", self.ask.store.size - 1, NOT_PERMITTED),
             (api, "HIGHEST", 2, NOT_PERMITTED),
             (store, "MAX_IMPORTS", 0, INVALID_SCHEMA),
+            (store, "MAX_IMPORTED_LENGTH", -1, INVALID_SCHEMA),
         ):
             with mock.patch.object(module, limit, reached):
                 self.assertEqual(self.ask("POST subjects/b/versions", sale), code, limit)

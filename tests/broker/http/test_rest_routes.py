@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.http import connections, events, server
+from nebula.broker.http import api, connections, events, server
 from nebula.broker.http.source import EVENTS, HttpReply, RecordRequestRefused
 from tests.broker.http.test_api import FakeConsole
 from tests.broker.http.test_server import SiteCase
@@ -185,3 +185,28 @@ class ResponseTests(RestSiteCase):
         self.assertFalse(client.aborted)
         stream.send(b"5")
         self.assertTrue(client.aborted)
+
+    def test_a_search_waits_for_its_client(self):
+        """If this failed, a slow download would fill the node's memory, or never be complete."""
+        client = self.ask("/api/records?topic=live")
+        client.producer.pauseProducing()
+        self.console.more.callback(None)
+        self.assertNotIn(b'"offset":2', client.value())
+        client.producer.resumeProducing()
+        self.assertTrue(client.value().endswith(LAST_CHUNK))
+
+    def test_a_client_that_leaves_gets_no_response(self):
+        """If this failed, each page that is closed early would log a traceback."""
+        waiting = Deferred()
+        self.console.answer = lambda *_: waiting
+        self.patch(api, "send", Mock())
+        self.ask("/api/cluster").loseConnection()
+        waiting.callback({})
+        api.send.assert_not_called()
+
+    def test_a_client_that_asks_first(self):
+        """If this failed, curl could not upload a valid body, or a browser could not send its credentials."""
+        upload = self.ask(RECORDS, "POST", f"Expect: 100-continue\r\nContent-Length: {server.MAX_BODY_BYTES}\r\n")
+        self.assertIn(b"100 Continue", upload.value())
+        preflight = self.ask(RECORDS, "OPTIONS", f"{ALLOWED}Access-Control-Request-Headers: authorization\r\n")
+        self.assertIn(b"allow-headers: authorization", preflight.value().lower())

@@ -177,7 +177,9 @@ class TokenTests(SynchronousTestCase):
         self.assertEqual((caller.principal, caller.host), ("User:alice", "/127.0.0.9"))
         authenticator.succeeded.assert_called_once_with("127.0.0.9", "HTTP", "alice")
         self.assertIsNone(users.prove("Digest YTpi", "127.0.0.9"))
-        authenticator.wall_ms = lambda: 1000
+        authenticator.lacks_acls = True
+        self.assertEqual(users.reader(*request).principal, "User:alice")
+        authenticator.lacks_acls, authenticator.wall_ms = False, lambda: 1000
         self.assertEqual(self.assertRaises(BadRequest, users.reader, *request).status, 401)
         authenticator.lacks_acls = True
         self.assertEqual(self.assertRaises(BadRequest, users.reader, *request).status, 503)

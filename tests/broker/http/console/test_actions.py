@@ -54,15 +54,17 @@ class EffectTests(ConsoleCase):
                 {LIMIT: "3"},
             ),
             ("group-reset", {"group": "g", "topic": "orders", "to": 2.5, "partition": 0}, self.offsets, {0: 2}),
+            ("topic-create", {"topic": "new"}, lambda: "new" in topics, True),
             ("group-delete", {"group": "g"}, self.offsets, {}),
             ("right-add", READ, lambda: set(self.state.access.acls.rules), {acl("read topic orders")}),
             ("right-remove", READ, lambda: set(self.state.access.acls.rules), set()),
             ("topic-delete", {"topic": "orders"}, lambda: "orders" in topics, False),
         ):
             before = observe()
-            self.assertEqual((self.act(name, **body, preview=True)["done"], observe()), (False, before), name)
+            preview = self.act(name, **body, preview=True)
+            self.assertEqual((preview["done"], "would" in preview["text"], observe()), (False, True, before), name)
             done = self.act(name, **body)
-            self.assertEqual((done["done"], observe()), (True, wanted), name)
+            self.assertEqual((done["done"], "would" in done["text"], observe()), (True, False, wanted), name)
             self.assertEqual(self.events.recent[-1]["cause"], f"root: {done['text']}")
 
     def test_a_misspelt_name_is_refused(self):
@@ -151,7 +153,11 @@ class EffectTests(ConsoleCase):
         reset = {"group": "g", "topic": "orders"}
         for name, body, wanted in (
             ("topic-delete", {"topic": "orders"}, "and pending schedules would be deleted"),
-            ("group-delete", {"group": "g"}, "would be deleted"),
+            ("topic-create", {"topic": "new", "replicas": 1}, "create new -r 1"),
+            ("publish", {"topic": "orders", "value": "v"}, "echo v | nebula topic produce orders"),
+            ("publish", {"topic": "orders", "value": ""}, " -J "),
+            ("publish", {"topic": "orders", "key": "-k"}, " -J "),
+            ("publish", {"topic": "orders", "headers": [{"name": "a=b", "value": "c"}]}, " -J "),
             (
                 "group-configure",
                 {"group": "g", "configs": {LIMIT: None}},

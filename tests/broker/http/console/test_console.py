@@ -325,6 +325,24 @@ class ConsoleTests(ConsoleCase):
             self.node.step_on(0.1)
         self.assertLess(len([call for call in self.node.clock.getDelayedCalls() if call.active()]), len(calls))
 
+    def test_events_are_listed_and_resumed(self) -> None:
+        """If this failed, pages would lack recent events, or a stream that reconnects would repeat them."""
+        for name in "first", "second":
+            self.events.emit("node", name)
+        self.assertEqual([event["type"] for _, event in self.get("events")["entries"]], ["first", "second"])
+        self.assertEqual(self.get("history")["gaps"], [])
+        sent = list[str]()
+        self.addCleanup(self.console.follow({}, "n1.1", self.me)(lambda _name, _id, event: sent.append(event["type"])))
+        self.node.step_on(1)
+        self.assertEqual(sent, ["second"])
+
+    def test_the_overview_and_topics_show_restrictions(self) -> None:
+        """If this failed, the overview would hide that groups are missing, or offer to publish to a mirror's copy."""
+        self.patch(GroupHandlers, "incomplete", lambda _self: "Some are missing.")
+        self.assertEqual(self.get("cluster")["groups_incomplete"], "Some are missing.")
+        with mock.patch.dict(self.node.cluster.topic("orders").own, {"nebula.mirror": "dc1"}):
+            self.assertFalse(self.get("topics", "orders")["may_publish"])
+
 
 class SearchTests(ConsoleCase):
     """Searches through the records of orders."""
@@ -467,6 +485,14 @@ class SearchTests(ConsoleCase):
         for query in ({"topic": "x"}, {"from_": "x"}, {"partition": "3"}, {"limit": "0"}, {"order": "x"}):
             said = {"topic": ["orders"], **{name.rstrip("_"): [value] for name, value in query.items()}}
             self.assertRaises(BadRequest, self.console.records, said, self.me)
+
+    def test_which_node_is_searched(self) -> None:
+        """If this failed, a search would fail without a local replica, or cross the network although there is one."""
+        ask, receivers = self.node.peer_calls.ask, set[tuple[str, int]]()
+        self.patch(self.node.peer_calls, "ask", lambda node, *call: receivers.add((node, call[2])) or ask("n1", *call))
+        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
+        self.patch(PartitionSearcher, "has", lambda _self, _topic, partition: partition == 0)
+        self.assertEqual((self.find(limit="1")[0], receivers), ([59], {("n1", 0), ("n2", 1), ("n2", 2)}))
 
 
 class ActionTests(ConsoleCase):

@@ -25,6 +25,7 @@ from nebula.cluster.groups.records import Committed
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from tests.broker.http.console.test_console import ConsoleCase
 from tests.support.simulator.calls import calls_through
+from tests.support.tiers import in_tier
 from tests.support.work import Name, growth, lines_run
 
 TIER = "quick"
@@ -73,6 +74,7 @@ class GrowthTests(SynchronousTestCase):
 
         self.assertLess(growth(prepare, 50), LINEAR)
 
+    @in_tier("gate")
     def test_a_search_through_many_partitions(self) -> None:
         """If this failed, a search would go through all partitions of its topic for each of them."""
 
@@ -137,6 +139,7 @@ class TurnTests(ConsoleCase):
         self.successResultOf(answers[0])
         return max(turns)
 
+    @in_tier("gate")
     def test_lists_come_in_slices(self) -> None:
         """If this failed, each open page would stop a node with ten thousand topics for a tenth of a
         second, once a second."""

@@ -31,7 +31,7 @@ class NodeActionTests(ReportedCase):
         self.create("a", "n1 n2", "n1 n3", "n1 n2", "n1 n2")
         preview = self.successResultOf(self.actions.drain(N2, ROOT, False))
         self.assertEqual((preview.changes[0], self.requests), ({"what": "a-0", "from": "n1, n2", "to": "n1, n3"}, []))
-        self.successResultOf(self.actions.drain(N2, ROOT, True))
+        self.assertIn("3 replicas move", self.successResultOf(self.actions.drain(N2, ROOT, True)).text)
         order, *moves = (body for _api, body, _rows in self.requests)
         self.assertEqual((order["resources"][0]["configs"][0]["value"], order["validate_only"]), ("n2", False))
         self.assertEqual(

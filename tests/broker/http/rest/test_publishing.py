@@ -17,6 +17,7 @@ from nebula.cluster.commands import CreateTopic, DeleteTopic
 from nebula.levels import SCHEDULES
 from nebula.model import NebulaError
 from nebula.records.partitioner import partition_of
+from nebula.records.record import build_batch
 from nebula.records.schedules import AT, MAX_ID_BYTES, Schedule, schedule_topic
 from nebula.wire import errors
 from tests.broker.http.nodes import SECURED, allow_all_but, allow_only, finish, stored, stored_values
@@ -185,6 +186,11 @@ class PublishingTests(RestCase):
             self.reply(POST, b"{}", content_type="application/jsonl").headers, {"nebula-notice": posted.STORED_WHOLE}
         )
         self.assertEqual(self.reply("PUT /topics/orders/records").headers, {"allow": "GET, HEAD, POST"})
+
+    def test_a_record_of_the_maximum_size(self):
+        """If this failed, HTTP would refuse a record that Kafka's clients can publish."""
+        self.node.create("t", max_message_bytes=str(len(build_batch([(None, bytes(99), (), 0)]))))
+        self.assertEqual([self.status("POST /topics/t/records", bytes(size)) for size in (99, 100)], [200, 413])
 
 
 class PermissionTests(RestCase):

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+from uuid import UUID
 
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import maybeDeferred, succeed
 
 from nebula.broker.http.console.console_users import CredentialsRequired
 from nebula.broker.http.rest import records, table_process
@@ -13,6 +14,7 @@ from nebula.broker.http.source import EVENTS, RecordRequestRefused
 from nebula.cluster.commands import AddPartitions, DeleteTopic
 from nebula.levels import TAGGED_EVENT_IDS
 from nebula.model import NebulaError
+from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 from tests.broker.http.nodes import SECURED, allow_only, append, end_transaction, finish
 from tests.broker.http.rest.case import RestCase, framed
 from tests.schemas.test_kinds import ID, record
@@ -70,6 +72,7 @@ class RangeTests(ReadingCase):
             append(self.node, "orders", value, producer=producer)
             end_transaction(self.node, "orders", producer, committed)
         append(self.node, "orders", b"f", producer=3)
+        self.assertEqual([row["value"] for row in self.rows("from=-1")], [*"dx"])
         self.assertEqual([row["value"] for row in self.rows("")], [*"abcdx"])
         self.assertEqual([row["_value"] for row in self.rows("format=ndjson")], [*"abcdx"])
 
@@ -152,6 +155,17 @@ class RangeTests(ReadingCase):
             self.kafka.handlers["Fetch"] = lambda _body, execute: maybeDeferred(execute).addCallback(without_records)
             self.assertEqual(self.values(self.reply(GET)), wanted)
 
+    def test_a_failed_lookup_fails_the_request(self):
+        """If this failed, a partition without a leader would be left out, or cause a traceback."""
+        self.patch(self.node.cluster, "live_leader", lambda _group: (None, 1))
+        reply = self.reply(GET)
+        self.assertEqual((reply.status, b"leader" in reply.body), (503, True))
+
+    def test_a_new_topic_is_looked_up_at_the_controller(self):
+        """If this failed, a topic that was just created through another node would not be found."""
+        self.patch(self.node.cluster, "wait_for_controller", lambda: succeed(self.node.create("new")))
+        self.assertEqual(self.status("GET /topics/new/records"), 200)
+
 
 class StreamTests(ReadingCase):
     def test_a_stream_resumes_after_its_last_event(self):
@@ -228,3 +242,14 @@ class TableTests(ReadingCase):
         self.assertEqual(
             [bool(self.reply(f"{GET}?format={form}").headers) for form in ("csv", "ndjson")], [True, False]
         )
+
+    def test_a_schema_from_another_node_is_found_by_its_guid(self):
+        """If this failed, a record would be read before its schema is known, or with the latest schema."""
+        self.node.create(SCHEMAS_TOPIC, cleanup_policy="compact")
+        append(self.node, "orders", b"\x0e", headers=[("__value_schema_id", b"\1" + UUID(int=1).bytes)])
+        for number, kind in (1, '"int"'), (2, '"string"'):
+            content = {"id": number, "guid": str(UUID(int=number)), "schema": kind}
+            key, value = SchemaStore().record("SCHEMA", "orders-value", content, number)
+            append(self.node, SCHEMAS_TOPIC, value, key=key)
+        for query in "decode", "format=ndjson":
+            self.assertEqual(self.rows(f"partition=0&from=-1&{query}")[0]["value"], 7)

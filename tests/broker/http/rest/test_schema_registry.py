@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from pathlib import Path
 from unittest import mock
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -217,3 +218,15 @@ class TaskProcessTests(SynchronousTestCase):
         tasks.stop()
         self.started[-1].kill.assert_called_once()
         self.assertEqual(self.assertRaises(RegistryRefusal, tasks.do, "c").number, UNAVAILABLE)
+
+    def test_temporary_files_last_as_long_as_the_process(self):
+        """If this failed, each ended process would leave a directory behind, or a running one would lose its own."""
+        for end in "tick", "stop":
+            tasks = self.tasks((b'{"result": 1}\n', 0))
+            tasks.do("a")
+            folder = Path(registry.subprocess.Popen.call_args.args[0][-1])
+            self.started[0].poll.side_effect = None, 0
+            tasks.tick()
+            self.assertTrue(folder.exists())
+            getattr(tasks, end)()
+            self.assertFalse(folder.exists())

@@ -49,7 +49,7 @@ class OpenClusterTests(SettingsCase):
         cluster.state.level = HTTP_DATA
         with mock.patch.object(self.node.broker.identity, "keep_http_data", side_effect=OSError("the disk is full")):
             self.assertEqual(self.status_with(**insecure), 403)
-        self.rest.tick()
+        self.assertEqual(self.status(VERSION), 200)
         cluster.state.level = HTTP_DATA_OPT_IN
         self.assertEqual([self.status_with(**insecure), self.status_with(**insecure, http_data="off")], [200, 403])
 
