@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.calls.errors import CallTimedOut, PeerGone, UnknownPeerCall, describe_failure, read_failure
+from nebula.broker.calls.transport_calls import call_in_term
 from nebula.cluster.admission import RecordsRefused
 from nebula.errors.client import ClientError, TimedOut
 from nebula.levels import SIXTH
@@ -120,3 +121,12 @@ class PeerCallsTests(SynchronousTestCase):
             calls.ask_in_term("n2", 5, 3, append, "x").addErrback(str)
         self.assertEqual(self.sent, [("in_term", [5, 3, "append", "x"]), ("append", "x")])
         self.assertRaises(AssertionError, self.calls.ask, "n2", append, "x")
+
+    def test_a_node_that_leads_calls_itself_directly(self):
+        """If this failed, a call to a leader on the same node would need a link, or a known level."""
+        calls = calls_through(self.fail, level=0)
+        call_in_term.serve(calls, lambda *arguments: arguments)
+        self.assertEqual([calls.is_served_by(name, call_in_term) for name in ("n1", "n2")], [True, False])
+        self.assertEqual(
+            self.successResultOf(calls.ask_in_term("n1", 1, 1, call_in_term, 1, 2, "name", None)), (1, 2, "name", None)
+        )

@@ -6,15 +6,17 @@ import json
 from collections.abc import Coroutine
 from typing import Any
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.cluster_secret.invitations import Invitations
+from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH, FOURTH
+from nebula.model import NebulaError
 from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
@@ -80,3 +82,16 @@ class TokensTests(SynchronousTestCase):
         self.assertEqual(JoinToken.parse(f"{token}\n"), token)
         for wrong in ("", "neb1", str(token)[:-1], str(token).replace("neb1", "neb2"), str(token) + ".x"):
             self.assertRaises(NoToken, JoinToken.parse, wrong)
+
+    def test_a_token_from_before_an_upgrade_is_revoked(self):
+        """If this failed, a token that nodes keep in memory would outlive its revocation."""
+        self.node.cluster.state.level = FOURTH
+        self.do(self.tokens.add(self.token.id, self.token.digest))
+        self.node.cluster.state.level = FIFTH
+        self.do(self.tokens.revoke(self.token.id))
+        self.assertFalse(self.tokens.admits(self.token.id, self.token.digest))
+
+    def test_a_refused_revocation_is_an_error(self):
+        """If this failed, a token would be reported as revoked while it is valid."""
+        self.node.cluster.submit = lambda _command: succeed(OLDER_NODES)
+        self.failureResultOf(self.tokens.revoke(self.token.id), NebulaError)

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
 from twisted.internet.task import Clock
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import PeerGone
@@ -164,6 +165,34 @@ class StartTests(SecuredCase):
             )
         self.assertEqual(self.report("open_clients", "from"), [2, ["anonymous", "plain"]])
 
+    def test_an_open_port_is_logged(self):
+        """If this failed, a node would be open to other machines or users without a warning."""
+        for changes, text in (
+            ({"host": "0.0.0.0", "auth": "on"}, ""),
+            ({"secret_file": ""}, ""),
+            ({"host": "0.0.0.0", "cluster": "c"}, "has full access"),
+            ({"host": "0.0.0.0", "secret_file": "", "insecure": True}, "is not secured"),
+            ({"secret_file": "", "auth": "on"}, "any user of this machine"),
+        ):
+            with capturedLogs() as events:
+                self.start(**changes)
+            self.assertEqual([text in formatEvent(each) for each in events], [True] * bool(text), changes)
+
+    def test_peers_are_served(self):
+        """If this failed, a node would take no part in a rotation that another one has begun."""
+        self.start()
+        self.security.serve_peers()
+        self.listeners.trust.former = "PEM"
+        for call, params, expected in (
+            (calls.try_writing_secrets, None, ""),
+            (calls.get_cross_signed_certificates, None, "PEM"),
+            (calls.rotate_secret, ["n2", NEW.reveal(), [], 1], 1),
+        ):
+            self.assertEqual(self.successResultOf(self.peers.peer_calls.answer(call.name, params)), expected)
+        self.listeners.trust.former, self.linked["n2"] = "", {}
+        self.security.tick()
+        self.assertIn(("n2", calls.get_cross_signed_certificates.name), self.sent)
+
 
 class OrderTests(SecuredCase):
     def join(self, token_id="id", secret="token"):
@@ -208,7 +237,7 @@ class OrderTests(SecuredCase):
             self.security.tick()
             self.assertEqual((self.sent[2:], self.trust.secrets), (expected, (OLD, NEW)))
 
-    def test_no_call_is_relayed(self):
+    def test_the_secret_is_not_relayed(self):
         """If this failed, an expelled node could read the new secret while it relays a call."""
         relayed = []
         sender = calls_through(lambda *_call: Deferred())

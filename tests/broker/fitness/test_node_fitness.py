@@ -1,6 +1,7 @@
 """`NodeFitness` of n1 with given measurements: which checks fail, and what follows from each."""
 
 from twisted.internet.task import Clock
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.fitness import service
@@ -141,6 +142,14 @@ class TableTests(FitnessCase):
         self.failed_after(1)
         self.assertEqual(self.fitness.limits[:2], (Storage.FAILED, False))
         self.assertIn("df -i", self.fitness.limits.remedy)
+
+    def test_each_change_is_logged_once(self):
+        """If this failed, the log would lack a fault or its end, or repeat it every second."""
+        self.start(repairs=3, free=0, is_disk_full=True)
+        with capturedLogs() as events:
+            for self.node.repairs in (3, 0):
+                self.failed_after(2)
+        self.assertEqual([formatEvent(each)[:8] for each in events], ["NEB-1320", "The disk", "n1 passe"])
 
 
 class DurationTests(FitnessCase):

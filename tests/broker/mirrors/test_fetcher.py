@@ -3,10 +3,12 @@
 from twisted.internet.defer import Deferred, fail
 
 from nebula.broker.mirrors.service import LOSS_SHOWN_MS
-from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirrorLoss, SetMirroredLogs
+from nebula.broker.mirrors.tail_comparison import read_committed
+from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirrorLoss, SetMirror, SetMirroredLogs
 from nebula.errors.client import ConnectionLost
 from nebula.model import NotLeading
-from nebula.records.batch import CONTROL, TRANSACTIONAL
+from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL
+from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore
 
@@ -96,6 +98,39 @@ class CopyTests(ManualMirrorCase):
         self.log.publish("d=4")
         self.run_for(1)
         self.assertEqual((self.status()["state"], self.records()), ("promoted", COPIED))
+
+    def test_the_topics_of_another_mirror_are_left_alone(self):
+        """If this failed, a mirror would append its records to another source's topic of the same name."""
+        self.node.submit(SetMirror("second", "id", "", "", False, 0))
+        self.node.create("orders", nebula_mirror="second/")
+        self.follow()
+        self.assertEqual(self.records(), {})
+
+    def test_tombstones_get_a_new_delete_horizon(self):
+        """If this failed, compaction here would remove a tombstone before consumers have had the time to read it."""
+        log = self.source.create("table", cleanup_policy="compact", delete_retention_ms="90000")
+        log.publish("a", attributes=HORIZON)
+        self.follow()
+        ((header, batch),), _offsets = self.result(read_committed(self.replica("table"), 0, 1))
+        self.assertGreaterEqual(header.base_timestamp, START_MS + 90_000)
+        self.assertEqual([each.timestamp for each in read_records(batch)], [START_MS])
+
+    def test_an_uncommitted_append_is_not_counted(self):
+        """If this failed, a mirror would be promoted with records that a crash can still take."""
+        self.follow()
+        self.log.publish("d=4")
+        self.node.clock.advance(0.5)
+        (row,) = self.successResultOf(self.mirrors.status())[0]["partitions"]
+        self.assertEqual((self.replica().end.offset, row["end"], row["lag_records"]), (4, 3, 1))
+
+    def test_a_loss_is_recorded_before_it_is_skipped(self):
+        """If this failed, an error of the controller would hide that records have expired uncopied."""
+        self.follow()
+        self.node.cluster.submit = lambda _command: fail(NotLeading())
+        self.log.publish("d=4", "e=5")
+        self.log.start = 4
+        self.run_for(3)
+        self.assertEqual((self.records(), self.partition()["state"]), (COPIED, "failing"))
 
 
 class LagTests(ManualMirrorCase):

@@ -1,7 +1,8 @@
 """The commands of `nebula mirror`: when a mirror is created, promoted, verified, fenced and deleted."""
 
-from twisted.internet.defer import ensureDeferred, succeed
+from twisted.internet.defer import Deferred, ensureDeferred, succeed
 
+from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.services.operations import ReportAcl
 from nebula.cluster.configs import FENCED, FENCED_BY
@@ -9,7 +10,8 @@ from nebula.cluster.mirrors import MIRROR, PROMOTED, ReportMirrorLoss, SetMirror
 from nebula.errors.client import ConnectionLost, InvalidConfig, NoSuchTopic, NotAuthorised
 from nebula.levels import FIFTH
 from nebula.model import NebulaError
-from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, batch_of
+from nebula.wire import errors
+from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore, batch_of
 
 TIER = "quick"
 
@@ -175,6 +177,51 @@ class PromotionTests(ManualMirrorCase):
         self.assertTrue(self.promote())
         self.assertEqual((self.configs(), self.state.mirrors.reports, len(self.records())), ({}, {}, 3))
 
+    def hold_next_round(self):
+        """Make the next request for the source's metadata wait for the returned Deferred."""
+        held, refresh = Deferred(), SourceCore.refresh
+
+        async def wait_and_refresh(core, topics):
+            if topics is None and not held.called:
+                await held
+            await refresh(core, topics)
+
+        self.patch(SourceCore, "refresh", wait_and_refresh)
+        return held
+
+    def test_a_periodic_round_promotes_nothing(self):
+        """If this failed, a round that began before the request, and compares less, would promote the mirror."""
+        self.follow()
+        held = self.hold_next_round()
+        self.next_round()
+        self.order("promote").outcome.close()
+        held.callback(None)
+        self.node.clock.advance(0)
+        self.node.run()
+        self.assertEqual(self.status()["state"], "active")
+        self.assertTrue(self.promote())
+
+    def test_a_round_ends_when_the_mirror_changes(self):
+        """If this failed, a round in progress would change topics for a mirror that was changed or promoted."""
+        self.follow()
+        held = self.hold_next_round()
+        self.next_round()
+        self.node.submit(SetMirror("old", "the-source", "other", "", False, 0))
+        self.source.topics["orders"].configs["retention.ms"] = "1000"
+        held.callback(None)
+        self.node.clock.advance(0)
+        self.node.run()
+        self.assertNotIn("retention.ms", self.configs())
+
+    def test_refused_commands_are_errors(self):
+        """If this failed, a command would report success although the controller has refused it."""
+        self.follow()
+        self.node.cluster.submit = lambda _command: succeed(OLDER_NODES)
+        for verb in ("create", "promote", "delete"):
+            self.assertRaises(NebulaError, self.order, verb, now=True)
+        self.assertFalse(self.promote())
+        self.assertTrue(self.status()["error"])
+
 
 class FenceTests(ManualMirrorCase):
     def test_a_fence_is_set_and_removed(self):
@@ -268,3 +315,19 @@ class VerificationTests(ManualMirrorCase):
         self.follow()
         self.log.publish("d=4")
         self.assertEqual(self.verify()["obstacles"], [])
+
+    def test_a_missing_tombstone(self):
+        """If this failed, a key that only one cluster has deleted would not be a difference."""
+        self.log = self.source.create("orders", "a=1", "a", "b=2", cleanup_policy="compact")
+        del self.log.batches[1]
+        self.follow()
+        self.assertIn("only the source has the record at offset 1", self.difference("a=1", "a", "b=2"))
+
+    def test_a_replacement_that_is_not_copied_yet(self):
+        """If this failed, a source in use would differ from its mirror after each compaction."""
+        self.source.topics["orders"].configs["cleanup.policy"] = "compact"
+        self.follow()
+        self.log.fetch_error = errors.NOT_LEADER_OR_FOLLOWER
+        self.log.publish("a=4")
+        del self.log.batches[0]
+        self.assertEqual(self.verify("failing", "producers", "lag")["obstacles"], [])

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.monitoring.clocks import EVERY_S, ClusterClock
+from nebula.broker.calls.errors import PeerGone
+from nebula.broker.monitoring.clocks import EVERY_S, UNKNOWN_MS, ClusterClock
 from nebula.levels import FIRST, FOURTH, THIRD
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -107,6 +108,33 @@ class ClockTests(SynchronousTestCase):
         self.begin(0, n2=0, n3=0)
         clock = ClusterClock("n1", self.reactor, self.reactor.seconds, lambda: self.now() + 10 * DAY)
         self.assertLess(clock.wall_ms() - clock.doubt_ms(), 0)
+
+    def test_the_limit_of_agreement(self):
+        """If this failed, records would expire by a clock that is in doubt, or a small skew would delay their
+        expiry."""
+        for skew, doubt in ((5, 0), (6, 6), (-6, 6)):
+            self.begin(0, n2=skew)
+            self.assertEqual(self.found(), (0, doubt))
+
+    def test_a_slow_or_failed_response_is_no_vote(self):
+        """If this failed, a node would expire records before any peer has confirmed its clock."""
+        late = Deferred()
+        responses = [fail(PeerGone()), late]
+        self.call = lambda *_call: responses.pop()
+        self.begin(0, n2=0, n3=0)
+        self.reactor.advance(4.1)
+        late.callback(self.now())
+        self.assertEqual(self.clock.doubt_ms(), UNKNOWN_MS)
+        del self.call
+        self.tick(0)
+        self.assertEqual(self.found(), (0, 0))
+
+    def test_a_removed_node_has_no_vote(self):
+        """If this failed, the clocks of former members would still set a node's time."""
+        self.begin(DAY, n2=0, n3=0)
+        del self.others["n3"]
+        self.tick(0)
+        self.assertEqual(self.found(), (DAY, DAY))
 
 
 class WholeNodeTests(SynchronousTestCase):

@@ -219,3 +219,8 @@ class VerdictTests(AssessmentCase):
             self.assertEqual(lost_partition(expected, {"n2": blank})["new_disks"], ["n2"])
         self.assertFalse(lost_partition(pair._replace(topic=None), {"n1": blank, "n2": blank})["empty"])
         self.assertIsNone(lost_partition(pair, {"n1": blank._replace(end=1), "n2": blank}))
+
+    def test_an_empty_voter_is_not_a_new_disk(self):
+        """If this failed, a partition without records would be called lost during an election."""
+        rows = {name: self.row(name, role="precandidate", end=0) for name in NODES}
+        self.assertIsNone(lost_partition(self.snapshot.expected(self.group), rows))

@@ -110,3 +110,10 @@ class TroubleTests(SynchronousTestCase):
             {"offsets": {("t", 0): SimpleNamespace(time_ms=now_ms)}},
         ):
             self.assertIsNone(unread(SimpleNamespace(**group | other), late, now_ms), other)
+
+    def test_the_time_until_the_disk_is_full(self):
+        """If this failed, an outage of the object store would be reported with a wrong deadline."""
+        self.after(HOUR)
+        self.assertIsNone(self.troubles.full_in_s(0))
+        self.after(HOUR, 100)
+        self.assertEqual([round(self.troubles.full_in_s(since) / HOUR) for since in (0, HOUR)], [14, 7])

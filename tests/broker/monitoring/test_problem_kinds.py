@@ -5,9 +5,12 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from twisted.internet.defer import ensureDeferred, succeed
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.monitoring import node_report
+from nebula.broker.monitoring.cluster_snapshot import NodeSnapshot
 from nebula.broker.monitoring.group_reports import OLD_S, STALLED_S, GroupReports, trend
 from nebula.broker.monitoring.health_checks import MAX_PROBLEMS_PER_KIND, UNREAD_S, HealthChecks
 from nebula.broker.monitoring.node_report import FRESH_S, NodeReporter
@@ -168,6 +171,32 @@ class GroupReportTests(SynchronousTestCase):
         ):
             self.assertEqual(list(trend([(0, 1000), point]).values()), expected)
 
+    def join(self):
+        timeouts = {"session_timeout_ms": 45_000, "rebalance_timeout_ms": 20_000}
+        protocols = [{"name": "range", "metadata": b""}]
+        self.node.ask(
+            "JoinGroup",
+            3,
+            {"group_id": "billing", "member_id": "", "protocol_type": "consumer", "protocols": protocols, **timeouts},
+        )
+        self.node.step_on()
+
+    def test_a_silent_member(self):
+        """If this failed, the console would not name the member that holds up its group."""
+        self.join()
+        (member,) = self.node.groups.shard("billing").groups["billing"].members
+        self.node.ask(
+            "SyncGroup", 2, {"group_id": "billing", "generation_id": 1, "member_id": member, "assignments": []}
+        )
+        self.node.run()
+        self.assertEqual(self.row("members", "trouble", "held_up"), [1, None, False])
+        self.lags = [each._replace(stalled_s=STALLED_S) for each in self.lags]
+        self.assertEqual(self.row("held_up"), [True])
+        self.node.step_on(11)
+        self.assertEqual(self.row("trouble"), ["c has sent no heartbeat for 11 s, and its session expires in 34 s"])
+        self.join()
+        self.assertEqual(self.row("trouble"), ["a rebalance is waiting for c, for at most 20 s"])
+
 
 class NodeReportTests(SynchronousTestCase):
     def test_each_change_of_a_replica_is_reported(self):
@@ -195,3 +224,29 @@ class NodeReportTests(SynchronousTestCase):
         replica.stopped = False
         node.submit(DeleteTopic("orders"))
         self.assertEqual(changes(), [replica.group])
+
+    def test_a_long_report_arrives_in_parts(self):
+        """If this failed, the console would lack groups, keep deleted ones, or get each event again."""
+        self.patch(node_report, "ROWS", 2)
+        clock, events, news = Clock(), EventLog("n1"), NodeSnapshot("n1")
+        groups = {name: {"group": name} for name in "abc"}
+        reporter = NodeReporter(
+            Mock(groups={}),
+            clock,
+            None,
+            events,
+            {},
+            {"histograms": {}}.copy,
+            lambda _pace: succeed(groups),
+            Mock(since=lambda _step: []),
+        )
+        events.emit("node", "ready")
+
+        def poll():
+            news.take(report := self.successResultOf(reporter.account(*news.ask())), 0)
+            return "".join(news.groups), news.whole, len(report["events"])
+
+        self.assertEqual([poll(), poll()], [("ab", False, 1), ("abc", True, 0)])
+        del groups["a"]
+        clock.advance(FRESH_S)
+        self.assertEqual(poll(), ("bc", True, 0))

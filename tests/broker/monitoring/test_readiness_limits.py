@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.monitoring.health import ISOLATED, Health
+from nebula.broker.monitoring.health import ISOLATED, NO_QUORUM_LEFT, Health
 from nebula.model import Position, Voter
 from tests.broker.monitoring.test_health import VOTERS, Replica, StandIn
 
@@ -93,3 +93,22 @@ class ReadinessLimitTests(StandIn):
             (("n1",), Position(1, 1), 2),
         ):
             self.assertEqual(len(self.missing()), count)
+
+    def test_why_the_controller_has_no_leader(self):
+        """If this failed, an operator would wait for a quorum that is lost, or give up one that returns."""
+        self.replicas[0] = controller = Replica("controller", 0, 0)
+        controller.raft, self.leaders[0] = SimpleNamespace(), None
+        for self.others, is_corrupt, expected in (
+            ({}, False, "n2 (unreachable)"),
+            ({}, True, "(NEB-1303)"),
+            ({"n2": "new"}, False, NO_QUORUM_LEFT),
+        ):
+            controller.raft.former_end_unknown = is_corrupt
+            self.assertEqual(self.health.without_controller()[-len(expected) :], expected)
+        self.leaders[0] = "n1"
+        self.assertEqual(self.health.without_controller(), "")
+
+    def test_partitions_of_other_nodes_do_not_count(self):
+        """If this failed, a node would be ready only if it had a replica of every partition."""
+        self.cluster.topic("t").partitions.append(SimpleNamespace(group=9, replicas=("n2",)))
+        self.assertEqual(self.missing(), [])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any, cast
 
 from twisted.internet.defer import Deferred, succeed
@@ -72,3 +73,36 @@ class RoundTests(SynchronousTestCase):
         asked[1].callback({"says": "after", "more": False})
         self.successResultOf(page)
         self.assertEqual(snapshot.last, "after")
+
+    def start(self):
+        """Rounds whose node reports the time of each request, while it `responds`."""
+        self.clock, self.snapshot, self.responds, self.is_followed = Clock(), OneNode(), True, False
+        calls = calls_through(
+            lambda *_call: succeed({"says": self.clock.seconds(), "more": False}) if self.responds else Deferred(), "n0"
+        )
+        self.rounds = ReportRounds(self.snapshot, calls, self.clock, None, len, lambda: succeed(self.is_followed))
+
+    def test_rounds_run_while_they_are_wanted(self):
+        """If this failed, an old snapshot would decide whether a node is safe to stop, or polling would never end."""
+        self.start()
+        for self.is_followed, began, last in ((False, 0, 5), (True, 10, 20)):
+            self.successResultOf(self.rounds.fresh())
+            self.assertEqual(self.snapshot.last, began)
+            self.clock.pump([1] * 10)
+            self.assertEqual(self.snapshot.last, last)
+        self.rounds.stop()
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
+    def test_a_reader_waits_for_the_next_report(self):
+        """If this failed, a page would miss a change, take a record in flight for lag, or wait for a hung node."""
+        for cause in ("a change", "a replica that is behind", "a hung node"):
+            self.start()
+            self.snapshot.totals = SimpleNamespace(has_behind=cause == "a replica that is behind")
+            self.responds = cause != "a hung node"
+            if cause == "a change":
+                self.rounds.fresh()
+                self.rounds.invalidate()
+            self.assertNoResult(page := self.rounds.fresh())
+            self.clock.advance(FRESH_S)
+            self.successResultOf(page)
+            self.assertEqual(self.snapshot.last, FRESH_S if self.responds else "", cause)

@@ -1,0 +1,50 @@
+"""The figures that a node reports: traffic, percentiles, metrics by topic, and its settings."""
+
+from unittest.mock import Mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.monitoring.metrics import MetricsSnapshot, render
+from nebula.broker.monitoring.node_status import constant_facts
+from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, percentile_ms, sum_traffic
+from nebula.broker.settings import load_settings
+
+TIER = "quick"
+
+
+class FigureTests(SynchronousTestCase):
+    def test_traffic(self):
+        """If this failed, the graph would count internal topics, or be negative after a deletion or a change of the
+        clock."""
+        replicas = [Mock(tp=Mock(topic=name)) for name in ("orders", "__consumer_offsets")]
+        self.now = 0
+        history = TrafficHistory(
+            Mock(visit=lambda count, done: (count(replicas), done())), Mock(counts=[]), lambda: self.now
+        )
+        for self.now, records in ((10, 50), (10, 50), (30, 0)):
+            for each in replicas:
+                each.produced.records, each.fetched.records = records, 2 * records
+            history.beat()
+        self.assertEqual(history.since(1), [(3, 0, 0, None)])
+        self.assertEqual(
+            sum_traffic([history.beats, [TrafficSample(1, 1, 1, 7)], [TrafficSample(1, 0, 0, 3)]]),
+            {"step_s": 10, "published_per_s": [6, None, 0], "read_per_s": [11, None, 0], "ack_ms": [7, None, None]},
+        )
+
+    def test_the_99th_percentile(self):
+        """If this failed, the latency would be that of one outlier, or would hide two in a hundred."""
+        self.assertEqual([percentile_ms([0] * 10 + counts) for counts in ([], [99, 1], [98, 2])], [None, 1.02, 1.54])
+
+    def test_metrics_by_topic(self):
+        """If this failed, `metrics_by` would add up values that cannot be added."""
+        snapshot = MetricsSnapshot("topic")
+        names = "nebula_group_stalled_seconds", "nebula_group_stalled_offset"
+        snapshot.values = [(name, ("g", "t", str(number)), number) for name in names for number in (3, 2)]
+        lines = [line for line in render(snapshot).decode().splitlines() if line.startswith("nebula_")]
+        self.assertEqual(lines, ['nebula_group_stalled_seconds{group="g",partition="",topic="t"} 3.0'])
+
+    def test_settings(self):
+        """If this failed, nodes would seem to differ in their own addresses, or in the names of their settings."""
+        given = {"advertise": "a:1 b:2", "peers": "n2:c:3", "lanes": "false"}
+        facts = constant_facts(load_settings({"node": "n1", **given}, {}), [])
+        self.assertEqual((facts["settings"], facts["all"].keys() & given), (given, {"lanes"}))
