@@ -94,6 +94,13 @@ class ScriptedCase(SynchronousTestCase):
         outcome = self.world.result(over, seconds)
         return outcome.raiseException() if isinstance(outcome, Failure) else outcome
 
+    def run_until(self, condition):
+        """Let time pass, up to the loop iteration in which the condition becomes true."""
+        loop, deadline = self.world.loop, self.world.loop.now + 10
+        while not condition():
+            self.assertLess(loop.now, deadline)
+            loop.run(loop.next_time())
+
     def fails(self, kind, awaitable, text=""):
         """Assert that a call fails with exactly this class, and return the error."""
         error = self.assertRaises(kind, self.result, awaitable)

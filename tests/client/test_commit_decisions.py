@@ -5,7 +5,10 @@ from types import SimpleNamespace
 from nebula import errors as raised
 from nebula.client.core import apis
 from nebula.client.core.group import REST_S
+from nebula.client.core.offsets import LATEST, list_offsets
+from nebula.model import TopicPartition
 from nebula.wire import errors
+from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
 from tests.client.scripted import ScriptedCase, one_partition
 
@@ -211,3 +214,45 @@ class CompletenessTests(ScriptedCase):
             requests = self.sent(apis.FETCH) + self.sent(apis.LIST_OFFSETS)
             self.assertEqual({body["isolation_level"] for body in requests}, {level})
             self.assertEqual({body["allow_auto_topic_creation"] for body in self.sent(apis.METADATA)}, {False})
+
+    def test_unreadable_offsets_are_not_taken_for_none(self):
+        """If this failed, a member would begin anew, or wait in silence."""
+        for protocol in ("classic", "consumer"):
+            self.begin()
+            AssigningCoordinator(self.world)
+            self.always(apis.OFFSET_FETCH, one_partition(errors.GROUP_AUTHORIZATION_FAILED))
+            self.fails(raised.NotAuthorised, self.read(group="g", protocol=protocol))
+
+    def test_start_over_with_the_consumer_protocol(self):
+        """If this failed, the input of a transaction with an unknown outcome would be skipped."""
+        AssigningCoordinator(self.world)
+        self.append(b"0")
+        records = self.result(self.client.consume("stars", group="g", protocol="consumer", auto_commit=False))
+        first = self.result(records.poll())
+        self.core.group_members()[0].start_over()
+        self.assertEqual(self.result(records.poll(timeout=1)), first)
+
+    def test_options_that_a_group_would_ignore(self):
+        """If this failed, a member would read or commit other records than the program has asked for."""
+        for options in (
+            {"until_end": True},
+            {"partition": 0},
+            {"offset": "0:1"},
+            {"reset": "0:1"},
+            {"auto_commit": False, "commit_on_close": True},
+            {"protocol": "share", "auto_commit": False},
+            {"protocol": "share", "offset": 3},
+        ):
+            self.fails(raised.InvalidArgument, self.client.consume("stars", group="g", **options))
+
+    def test_offsets_of_a_missing_topic(self):
+        """If this failed, a tool would wait for a deleted topic, or get no offset and no error."""
+
+        def ends(topic):
+            wanted = {TopicPartition(topic, 0): LATEST}
+            return self.world.call(
+                list_offsets(self.core.cluster, wanted, self.core.deadline(9), await_topics=False), 1
+            )
+
+        self.assertEqual(ends("stars")["stars", 0][0], 0)
+        self.assertRaises(raised.NoSuchTopic, ends, "missing")

@@ -40,7 +40,9 @@ def drain(world: World, reader: Consumer, count: int, most: int = 1000) -> list[
     """Offsets of the next `count` records."""
     offsets: list[int] = []
     while len(offsets) < count:
-        offsets += [record.offset for record in world.call(reader.records(most, 60.0))]
+        records = world.call(reader.records(most, 60.0))
+        assert records, f"only {len(offsets)} of {count} records have arrived"
+        offsets += [record.offset for record in records]
     return offsets
 
 

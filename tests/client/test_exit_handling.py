@@ -118,3 +118,9 @@ class ExitTests(SynchronousTestCase):
         self.session.leave_to_parent(between_turns=True)
         self.assertIsInstance(future.exception(0), MadeBeforeFork)
         self.assertIsNot(self.session.live.core, self.core)
+
+    def test_child_does_not_fence_its_parent(self):
+        """If this failed, a forked process would take over the transactional ID."""
+        self.start(transactional_id="t").cancel()
+        self.session.leave_to_parent(between_turns=True)
+        self.assertRaises(MadeBeforeFork, self.session.live.core.producer.transactions.check)

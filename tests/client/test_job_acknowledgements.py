@@ -193,8 +193,7 @@ class ConfirmationTests(FeedCase):
         """If this failed, they would wait for their locks to expire, and lose an attempt."""
         self.acquire(concurrency=1)
         self.leaders.offered = [(0, 1)]
-        while self.leaders.offered:
-            self.world.loop.run(self.world.loop.next_time())
+        self.run_until(lambda: not self.leaders.offered)
         self.feed.stop()
         self.assertEqual(self.acknowledged(), [(0, RELEASE, UNSTARTED)])
 
@@ -237,6 +236,32 @@ class LockTests(FeedCase):
         self.world.run(0.5)
         self.assertFalse(self.may_start(item))
 
+    def test_job_of_a_deleted_topic(self):
+        """If this failed, its end would accept the job with the same offset in the new topic of that name."""
+        (old,) = self.acquire(0, concurrency=2)
+        self.leaders.serial += 1
+        self.respond(apis.SHARE_HEARTBEAT, {"error_code": errors.UNKNOWN_MEMBER_ID, "assignment": None})
+        self.world.run(1)
+        self.offer(0)
+        new = self.feed.backlog.take()
+        self.assertEqual((self.may_start(old), self.may_start(new)), (False, True))
+        self.feed.backlog.settle(old)
+        self.assertEqual(self.acknowledged(), [])
+
+    def test_jobs_that_arrive_after_the_member_was_removed(self):
+        """If this failed, a worker would take jobs of a partition that it no longer has."""
+        self.acquire(concurrency=1)
+        held, serve = [], self.world.on_request
+        self.world.on_request = lambda link, request: (
+            not held.append((link, request)) if request.api_key == apis.SHARE_FETCH else serve(link, request)
+        )
+        self.always(apis.SHARE_HEARTBEAT, {"error_code": errors.UNKNOWN_MEMBER_ID, "assignment": None})
+        self.world.run(0.3)
+        self.offer(0)
+        serve(*held[0])
+        self.world.run(0.1)
+        self.assertEqual((self.leaders.offered, self.feed.backlog.take()), ([], None))
+
     def test_job_that_is_delivered_again_while_it_is_here(self):
         """If this failed, a job would be in the worker twice, or start although another worker may have run it."""
         (item,) = self.acquire(0, concurrency=2)
@@ -247,8 +272,7 @@ class LockTests(FeedCase):
         """If this failed, a process that was suspended would start jobs whose locks have expired."""
         self.acquire(concurrency=1)
         self.leaders.offered = [(0, 1)]
-        while self.leaders.offered:
-            self.world.loop.run(self.world.loop.next_time())
+        self.run_until(lambda: not self.leaders.offered)
         self.world.loop.run(self.world.loop.now + LOCK_S + 1)
         self.assertFalse(self.may_start(self.feed.backlog.take()))
 

@@ -197,3 +197,24 @@ class TransactionTests(ScriptedCase):
         """If this failed, a transaction could be committed with records that are lost or repeated."""
         for settings in ({"acks": 1}, {"idempotence": False}):
             self.assertRaises(raised.InvalidArgument, self.begin, **settings)
+
+    def test_no_record_is_accepted_after_a_failure(self):
+        """If this failed, a fenced producer or a failed transaction would go on publishing."""
+
+        async def program():
+            async with self.client.transaction():
+                self.client.publish("stars", 5, "v").addErrback(lambda _failure: None)
+                self.failureResultOf(self.client.publish("stars", None, "v"), raised.InvalidRecord)
+
+        self.fails(raised.InvalidRecord, program())
+        self.respond(apis.PRODUCE, produced(errors.INVALID_PRODUCER_EPOCH))
+        self.respond(apis.INIT_PRODUCER_ID, {"error_code": errors.PRODUCER_FENCED})
+        for call in (self.transact, self.transact, lambda: self.client.publish("stars", None, "v")):
+            self.fails(raised.ProducerFenced, call())
+        self.assertEqual(self.values(), [])
+
+    def test_partition_that_cannot_be_added(self):
+        """If this failed, records would be sent outside the transaction, or wait without an error."""
+        self.transactor.refuse[apis.ADD_PARTITIONS_TO_TXN] = [errors.TOPIC_AUTHORIZATION_FAILED]
+        self.fails(raised.NotAuthorised, self.transact())
+        self.assertEqual(self.sent(apis.PRODUCE), [])

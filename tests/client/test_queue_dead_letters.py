@@ -87,3 +87,11 @@ class SetUpTests(QueueCase):
         self.assertEqual(self.acknowledged(0.2), [])
         self.assertEqual(self.acknowledged(), [(0, REJECT, {})])
         self.assertEqual((self.successResultOf(rejected), self.successResultOf(closed)), (None, None))
+
+    def test_loop_checks_before_a_last_attempt(self):
+        """If this failed, a job that crashes a loop for the last time would be lost."""
+        self.respond(apis.DESCRIBE_CONFIGS, UNSET)
+        self.respond(apis.SHARE_FETCH, {"last_try": True})
+        self.leaders.offered = [(0, 5)]
+        self.result(self.result(self.client.consume("stars", group="g", protocol="share")).poll())
+        self.assertEqual(len(self.sent(apis.ALTER_CONFIGS)), 1)

@@ -11,8 +11,9 @@ from nebula.errors import ClientClosed, CommitFailed, InvalidArgument, NotAuthor
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.client.scripted import DISCONNECT
+from tests.client.scripted import DISCONNECT, ScriptedCase
 from tests.client.scripted_queue import QueueCase
+from tests.client.sharing_leaders import SETTINGS, SharingLeaders
 
 TIER = "quick"
 
@@ -124,3 +125,18 @@ class AcknowledgementTests(QueueCase):
         self.world.run(0.1)
         found = {body["group_id"]: body.get("from_start", False) for body in self.sent(apis.SHARE_HEARTBEAT)}
         self.assertEqual(found, {"g": True, "late": False})
+
+
+class LastAttemptTests(ScriptedCase):
+    def test_finished_jobs_are_accepted_first(self):
+        """If this failed, a job that crashes the program would make a finished job of another leader run again."""
+        self.begin(nodes=2, partitions=2)
+        leaders = SharingLeaders(self.world)
+        self.append(b"healthy")
+        self.append(b"crashes", partition=1)
+        for _ in range(SETTINGS.deliveries - 1):
+            leaders.shares["stars", 1].acquire("crashed", 0, 1, 1, self.world.loop.now, SETTINGS)
+            leaders.shares["stars", 1].release("crashed", SETTINGS)
+        records = self.result(self.client.consume("stars", group="g", protocol="share"))
+        self.assertEqual([self.result(anext(records)).value for _ in range(2)], [b"healthy", b"crashes"])
+        self.assertEqual(leaders.shares["stars", 0].start, 1)

@@ -1,5 +1,7 @@
 """A table has all committed records of its range, or reading it fails."""
 
+import json
+
 from nebula.client.core import apis
 from nebula.errors import (
     CorruptRecords,
@@ -9,6 +11,7 @@ from nebula.errors import (
     RecordSchemaMismatch,
     TimedOut,
 )
+from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire import errors
 from tests.client.scripted import USUAL, ScriptedCase, one_partition
 from tests.client.test_committed_batches import batch
@@ -77,3 +80,17 @@ class TableRangeTests(ScriptedCase):
             with self.assertLogs("nebula.client") as logs:
                 self.assertEqual(self.offsets(since, values="json", on_invalid="skip"), [*range(since, 7)])
             self.assertIn("1 invalid record of stars skipped", logs.output[-1])
+
+    def test_schema_of_another_topic_needs_consent(self):
+        """If this failed, bytes that only look like a reference would be decoded, or real references would not."""
+        schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}]})
+        for topic, values, is_decoded in (("stars", "auto", True), ("other", "auto", False), ("other", "schema", True)):
+            self.begin()
+            self.world.topic(SCHEMAS_TOPIC)
+            version = {"subject": f"{topic}-value", "version": 1}
+            key, value = version | {"keytype": "SCHEMA", "magic": 1}, version | {"id": 1, "schema": schema}
+            self.append(json.dumps(value).encode(), key=json.dumps(key).encode(), topic=SCHEMAS_TOPIC)
+            self.append(b"\0\0\0\0\1\x80\x80\2")  # eight bytes, as a long has
+            with (self.assertNoLogs if is_decoded else self.assertLogs)("nebula.client"):
+                table = self.result(self.client.table("stars", values=values))
+            self.assertEqual("n" in table.column_names, is_decoded)
