@@ -15,6 +15,7 @@ from nebula.cli.groups import ASKED, sums
 from nebula.client.core.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.testing import Broker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -151,6 +152,7 @@ class IncompleteListTests(SynchronousTestCase):
         self.assertEqual(doubt([True, True, True, False, False]), "2 nodes are down")
         self.assertEqual(doubt([True] * 3, no_controller), "no controller")
 
+    @in_tier("gate")
     def test_recreated_partitions(self) -> None:
         """Broken: `topic recreate` succeeds, and a group that it could not list skips the partition's new records."""
         said: list[str] = []

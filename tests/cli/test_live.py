@@ -16,9 +16,8 @@ from nebula.errors import TimedOut
 from nebula.ports import Ports
 from nebula.testing.wireclient import WireClient
 from tests.cli.live import Live
-from tests.support.tiers import in_tier
 
-TIER = "quick"
+TIER = "gate"
 
 
 class GroupCase(Live):
@@ -31,7 +30,6 @@ class GroupCase(Live):
 class GroupTests(GroupCase):
     """Consumer groups."""
 
-    @in_tier("gate")
     async def test_lag_and_members(self) -> None:
         """Broken: a group is told to be behind by records that were deleted, or its rebalances are not told."""
         await self.good("topic", "create", "trimmed", "-p", "1")
@@ -44,7 +42,6 @@ class GroupTests(GroupCase):
         self.assertIn("new member nebula-cli-", told)
         self.assertIn("left", (await self.good("group", "describe", "team")).err)
 
-    @in_tier("gate")
     async def test_one_record_and_its_lag(self) -> None:
         """Broken: `produce` does not say where its record went, or `group describe` has no lag in a terminal,
         adds a table in a pipe, or fails because the lag is unavailable."""
@@ -76,7 +73,6 @@ class GroupTests(GroupCase):
             self.assertNotIn("No member is consuming", (await self.good("explain", "queue")).out)
             await deferToThread(tasks.close)
 
-    @in_tier("gate")
     async def test_a_reset_that_skips(self) -> None:
         """If this failed, a dry run would hide that unread records are skipped,
         or that the group's members are still running."""
@@ -89,7 +85,6 @@ class GroupTests(GroupCase):
         self.assertIn("would skip up to 5 records", said)
         self.assertIn("has 1 active member", said)
 
-    @in_tier("gate")
     async def test_reset_beyond_the_end(self) -> None:
         """Broken: a group is set to an offset that is not there yet, and cannot read on;
         or a time without its @ is taken for the end."""
@@ -117,7 +112,6 @@ class TopicTests(Live):
 
     size = 1
 
-    @in_tier("gate")
     async def test_the_last_record(self) -> None:
         """Broken: nobody sees that a topic gets no records any more,
         or the demo's are so old that they are soon deleted."""
@@ -134,7 +128,6 @@ class TopicTests(Live):
         self.assertLess(ago, 60)
         self.assertRegex((await self.good("topic", "list")).out, r"LAST RECORD[^\n]*\nlate .* seconds? ago")
 
-    @in_tier("gate")
     async def test_ends_that_nobody_tells(self) -> None:
         """Broken: during an election a partition is said to be empty,
         to somebody who is about to delete its records."""
@@ -143,7 +136,6 @@ class TopicTests(Live):
             self.assertIn("an unknown number of", (await self.good("topic", "trim", "untold", "0", "end")).err)
             self.assertNotIn("0 records", (await self.good("explain", "untold")).out)
 
-    @in_tier("gate")
     async def test_units_and_places(self) -> None:
         """Broken: three days are typed as 259200000, and configs that somebody set are hidden."""
         await self.good("topic", "create", "orders", "-p", "2", "-c", "retention.ms=3d", "-c", "segment.bytes=64m")
@@ -201,7 +193,6 @@ class TailingTests(Live):
 
     size = 1
 
-    @in_tier("gate")
     async def test_the_newest_and_what_is_sought(self) -> None:
         """Broken: one reads a topic from its beginning to see its end, or cannot publish a text without a pipe."""
         await self.good("topic", "create", "orders", "-p", "2")
@@ -269,7 +260,6 @@ class TailingTests(Live):
         )
         self.assertEqual((await self.good("consume", "orders", "-e", "-f", "%s %h")).out, "x kind=a")
 
-    @in_tier("gate")
     async def test_slips(self) -> None:
         """Broken: a mistyped topic is waited for without a word, and a text without -m is a file that is missing."""
         await self.good("topic", "create", "orders")
