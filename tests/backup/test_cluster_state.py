@@ -17,6 +17,7 @@ from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.errors.client import (
     AuthorizationDisabled,
+    GroupNotEmpty,
     InvalidConfig,
     InvalidRequest,
     NotAuthorised,
@@ -214,6 +215,19 @@ class StateTests(MemoryCase):
         for self.old.reports["levels"]["finalized"] in (BACKUP_TIME - 1, BACKUP_TIME):
             self.old.record_backup("now")
         self.assertEqual(self.old.orders, [(3, "backup-done", "now")])
+
+    def test_a_share_group_with_members(self):
+        """If this failed, a running group would fail the restore, or keep its position without a word."""
+        self.back_up()
+        before(self.new, "begin_share", GroupNotEmpty())
+        self.restore(notes=["share group q has members"])
+
+    def test_a_config_that_needs_another_one(self):
+        """If this failed, a valid config would be reported as refused because of the order of its requests."""
+        self.back_up()
+        before(self.new, "alter_group_configs", InvalidConfig(), times=2)
+        self.restore()
+        self.assertEqual(self.new.of_groups, self.old.of_groups)
 
 
 class MirrorTests(MemoryCase):

@@ -282,6 +282,7 @@ class NoteTests(MemoryCase):
         for arguments, *notes in (
             ((whole, (), "new", 2),),
             ((whole, ["t"], "old", 1),),
+            ((whole, ["t"], "old", 3), "fewer than 3 replicas"),
             ((whole, ["_schemas"], "new", 3),),
             ((whole, (), "new", 3), r"fewer than 3 replicas.*: t\."),
             ((whole, ["t"], "new", 1), "without -t _schemas"),

@@ -215,6 +215,9 @@ class RecoveryTests(TieredCase):
         self.log.write("g")
         self.back_up()
         self.assertEqual(self.restored(), "abcdefg")
+        self.old.topic().id = b"1" * 16
+        self.back_up()
+        self.assert_texts(restore_plan(self.place, None, asked=["t"]).notes, "deleted topic t is left out")
 
     def test_trimmed_records(self):
         """If this failed, deleted records would return unasked, or could not be recovered in their grace period."""

@@ -333,3 +333,17 @@ class HindranceTests(ScheduleCase):
             self.wait()
             self.assertEqual([value for *_, value in self.service.samples()], [1, 0])
         self.assertRegex("\n".join(map(formatEvent, events)), "^.* are waiting: .*\n.* no longer waiting$")
+
+    def test_a_target_that_validates_schemas(self):
+        """If this failed, a schedule would bypass the validation of its target."""
+        self.node.configure(confluent_value_schema_validation="true")
+        self.add(schedule(b"a"))
+        self.assertEqual((self.delivered(), self.scheduler.index.pending), ([], 1))
+
+    def test_an_internal_error(self):
+        """If this failed, a bug would be swallowed, or would end all deliveries."""
+        patch = self.patch(self.node.replica(), "append", lambda *_: 1 / 0)
+        self.add(schedule(b"a"))
+        self.wait(1)
+        patch.restore()
+        self.assertEqual((self.delivered(), len(self.flushLoggedErrors(ZeroDivisionError))), ([b"a"], 1))

@@ -100,8 +100,8 @@ class CacheTests(StoreCase):
         entries = self.get(0, 1, 2)
         self.assertEqual((self.ended, self.cache.waiting), ([0, 1], 1))
         self.now = IN_USE_S + 1
-        self.cache.finish(entries[1])
-        self.get(0)
+        self.cache.finish(entries[0])
+        self.get(1)
         self.assertEqual((self.ended, self.cache.waiting, self.cache.size), ([0, 1, 2], 0, 2 * MIN_SIZE))
 
     def test_unused_objects(self):

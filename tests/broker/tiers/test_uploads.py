@@ -234,6 +234,16 @@ class LocalFileTests(TierCase):
         expected = [mock.call(name, announce_local_goals.name, [(self.replica.group, 6)]) for name in ("n2", "n3")]
         self.assertEqual(self.peer_response.mock_calls, expected)
 
+    def test_local_retention_of_a_quiet_partition(self):
+        """If this failed, its last file would stay, or a leader that may be deposed would release files."""
+        self.node.configure(local_retention_ms="100")
+        self.node.write(build_batch([(b"k", b"v", (), START_MS)]))
+        self.node.now_ms += 1000
+        for self.replica.doubted, start in (True, 0), (False, 9):
+            self.tick()
+            self.node.maintain()
+            self.assertEqual(self.replica.log.start().offset, start)
+
 
 class SnapshotTests(TierCase):
     def test_schemas(self):
