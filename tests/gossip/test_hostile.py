@@ -69,6 +69,7 @@ class Codec(SynchronousTestCase):
         """Broken: a message is not what it was after the wire."""
         self.assertEqual(decode(encode(message)), message)
 
+    @in_tier("gate")
     @given(st.binary(max_size=MAX_DATAGRAM + 9), messages, st.integers(0, 400), st.integers(1, 255))
     def test_decode_raises_one_thing(self, junk: bytes, message: Datagram, at: int, change: int) -> None:
         """Broken: bytes from outside raise something that nobody catches."""

@@ -4,10 +4,11 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.model import START, InvalidBatch, NotLeading, Position, Voter
+from nebula.model import START, InvalidBatch, InvariantBroken, NotLeading, Position, Voter
 from nebula.raft import messages as m
 from nebula.raft.messages import Ballot
 from nebula.raft.node import MAX_TERM_JUMP, ChangeRefused
+from nebula.raft.offload import OffloadedProgress, apply_progress
 from nebula.raft.runs import entries_of
 from nebula.records.entries import Run, StartRecord
 from tests.raft.test_paper import N1, N2, N3, a_leader, drain, node, propose
@@ -106,6 +107,29 @@ class FollowerTests(SynchronousTestCase):
         ):
             self.assertRaises(InvalidBatch, entries_of, Run((entry.data,), entry.end, len(entry.data)), here)
 
+    def test_pending_entries_of_two_terms(self):
+        """If this failed, entries that are not written yet would match in the wrong term."""
+        raft = a_follower()
+        append(raft, 2, raft.end(), data(Position(1, 2)), mark(2, Position(1, 3)), data(Position(2, 3)))
+        append(raft, 3, Position(1, 4))
+        self.assertEqual([each.last_common for _, each in sent(raft, m.AppendReject)], [Position(1, 3)])
+
+    def test_a_repeated_append_is_acknowledged(self):
+        """If this failed, a leader whose acknowledgement was lost would wait for a timeout."""
+        raft = a_follower()
+        append(raft, 1, Position(1, 1), data(Position(1, 1)))
+        self.assertEqual([each.match for _, each in sent(raft, m.AppendReply)], [Position(1, 2)])
+
+    def test_a_late_start_record(self):
+        """If this failed, a start record from before the log's own start would delete committed records."""
+        raft = a_follower()
+        raft.follow(N2, 1, raft.end(), 0)
+        log = raft.tail.log
+        old = log.start_record()
+        log.delete_before(log.record_at(Position(1, 1), 1, b""))
+        raft.step(N2, m.Install(1, old))
+        self.assertIsNone(raft.ready().reset)
+
 
 class CandidateTests(SynchronousTestCase):
     def test_replies_that_do_not_count(self):
@@ -197,3 +221,30 @@ class LeaderTests(SynchronousTestCase):
                 ),
                 (receivers, allowed),
             )
+
+    def test_late_events_change_nothing(self):
+        """If this failed, an old rejection or sync would lower what a leader counts."""
+        raft = a_serving_leader()
+        end = propose(raft)
+        drain(raft)
+        raft.step(N2, m.AppendReject(0, START, 9, end))
+        raft.persisted(Position(1, 0))
+        raft.follow(N2, 1, START, 0)
+        self.assertEqual((raft.progress(N2), raft.persisted_end, raft.role), (Position(1, 0), end, "leader"))
+        raft.step(N2, m.AppendReply(1, end, 0))
+        self.assertRaises(InvariantBroken, raft.set_commit, Position(1, 0))
+
+
+class OffloadedTests(SynchronousTestCase):
+    def test_a_followers_commit_only_rises(self):
+        """If this failed, a follower on the fast path would not learn commits, or would guess one."""
+        raft = a_follower()
+        for reported, commit in ((0, START), (2, Position(1, 2)), (1, Position(1, 2))):
+            apply_progress(raft, OffloadedProgress(2, 0, 2, reported))
+            self.assertEqual(raft.commit, commit)
+
+    def test_a_leader_counts_uncommitted_bytes(self):
+        """If this failed, a group without a majority would grow without a limit."""
+        raft = a_serving_leader()
+        apply_progress(raft, OffloadedProgress(1, 70, 1, 0))
+        self.assertEqual(raft.lead.uncommitted, 70)

@@ -35,6 +35,7 @@ maybe = st.none() | st.binary(max_size=50)
 class BatchTests(SynchronousTestCase):
     """The format itself."""
 
+    @in_tier("gate")
     @given(st.lists(st.tuples(maybe, maybe), min_size=1, max_size=5), st.integers(0, 4))
     def test_round_trip_and_parity(self, pairs: list[tuple[bytes | None, bytes | None]], codec: int) -> None:
         """If this failed, keys or values would change between producer and consumer, for some codec."""

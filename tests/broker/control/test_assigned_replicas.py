@@ -100,6 +100,7 @@ class AssignmentTests(Beside):
         self.create("t", 10)
         self.assertEqual(len(self.opened), 3)
 
+    @in_tier("gate")
     def test_a_start_with_many_replicas(self) -> None:
         """If this failed, those that are missing would wait for thousands that are open,
         with a pause after every fifty."""

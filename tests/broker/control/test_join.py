@@ -148,3 +148,11 @@ class StoredSecurityTests(SynchronousTestCase):
         self.assertIn(
             "NEB-1204", str(self.assertRaises(StartRefused, Identity.load, disk, "/e", "n1", random.Random(1)))
         )
+
+    def test_an_identity_without_a_checksum(self):
+        """If this failed, a data directory of 0.3.0 would be refused."""
+        disk = SimulatedDisk()
+        disk.replace_file(
+            "/d/identity.json", b'{"node": "n1", "incarnation": "i", "cluster": "c", "voters": [], "secured": true}'
+        )
+        self.assertTrue(Identity.load(disk, "/d", "n1", random.Random(1)).auth_required)

@@ -81,3 +81,7 @@ class PlanTests(SynchronousTestCase):
             self.creation.ensure(name)
             self.node.run()
             self.assertEqual(self.node.cluster.topic(name).configs["cleanup.policy"], "compact")
+
+    def test_tiering_needs_a_bucket(self):
+        """If this failed, a topic would seem tiered on a node that can upload nothing."""
+        self.assertRaises(BadConfig, self.creation.plan, "t", configs={"remote.storage.enable": "true"})

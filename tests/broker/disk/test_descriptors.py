@@ -17,6 +17,7 @@ from nebula.broker.disk.files import RealDisk, RealFile
 from nebula.model import StartRefused
 from nebula.storage.disk import PARKED, Directory
 from tests.broker.disk.test_commit import CalledReactor, CountingFile
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -225,6 +226,7 @@ class DescriptorTests(SynchronousTestCase):
         self.assertEqual(self.disk.listdir(self.root), [])
         self.open(0)
 
+    @in_tier("gate")
     def test_no_descriptor_is_left_for_a_sync_round(self) -> None:
         """If this failed, a node whose first large sync round came when connections had taken all
         descriptors would end."""

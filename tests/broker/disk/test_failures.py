@@ -7,10 +7,12 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.commit import FileThread, GroupCommit
 from nebula.broker.disk.data_directory import DataDirectory
-from nebula.broker.disk.files import RealDisk
+from nebula.broker.disk.files import RealDisk, lock_directory
+from nebula.broker.disk.slow_syncs import SlowSyncs
 from nebula.broker.disk.space import retry_if_disk_full
+from nebula.broker.disk.system import SYNCFS_FROM_FILES
 from nebula.storage.disk import Directory
 from tests.broker.disk.recording import RecordingSystem
 
@@ -96,3 +98,42 @@ class FailureTests(SynchronousTestCase):
             ),
             (1, 1),
         )
+
+    def test_a_failed_syncfs_proves_nothing(self):
+        """If this failed, a checkpoint of many segments would sync none of them."""
+        disk = RealDisk(system=self.system, syncfs=Mock(side_effect=self.error))
+        disk.sync_files([self.file.path] * SYNCFS_FROM_FILES)
+        self.assertTrue(self.system.has_synced(self.file.path))
+
+    def test_a_slow_disk(self):
+        """If this failed, a slow sync in place would go unnoticed, or new names would not be synced afterwards."""
+        slow = SlowSyncs(float)
+        GroupCommit(None, system=self.system, slow_syncs=slow).synced_in_place([(2.0, 1)], None)
+        self.assertEqual(slow.latest_s, 2.0)
+        GroupCommit(None, system=self.system, slow_syncs=slow).request(
+            [Directory(self.disk, self.root) for _ in range(2)], 1, Mock()
+        )
+        self.assertTrue(self.system.has_synced(self.root))
+
+    def test_the_probe_reaches_the_disk(self):
+        """If this failed, the probe of a hung disk would succeed in the page cache."""
+        lock = lock_directory(self.root, self.system)
+        self.addCleanup(lock.release)
+        lock.rewrite()
+        self.assertTrue(self.system.has_synced(lock.path))
+
+    def test_failed_background_work_ends_the_node(self):
+        """If this failed, a failed sync of a checkpoint would be ignored."""
+        self.system.thread = lambda _reactor, _name, run, over: Mock(give=lambda work: (run(work), over(work)))
+        errors, failures = [self.error, ValueError()], []
+        for error in errors:
+            FileThread(None, failures.append, self.system).submit(Mock(), Mock(side_effect=error))
+        self.assertEqual((failures, len(self.flushLoggedErrors(ValueError))), (errors, 1))
+
+    def test_a_stop_waits_for_every_thread(self):
+        """If this failed, a node would close its files during a sync."""
+        self.system.thread = Mock()
+        directory = DataDirectory(self.root, 0, None, self.fail, self.system)
+        self.addCleanup(directory.release)
+        directory.stop()
+        self.assertEqual(self.system.thread.return_value.stop.call_count, self.system.thread.call_count)

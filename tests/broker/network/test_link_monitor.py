@@ -185,3 +185,10 @@ class LinkTests(SynchronousTestCase):
             protocol.makeConnection(StringTransport())
             protocol.dataReceived(LENGTH.pack(len(frame)) + frame)
             self.assertEqual((protocol.transport.value(), protocol.transport.disconnecting), (b"", True))
+
+    def test_a_lost_connection_fails_its_calls(self):
+        """If this failed, callers would wait for a timeout after a node has exited."""
+        response = self.n1.peers.peer_calls.ask("n2", get_applied_offset)
+        self.n1.peers.channels("n2")[0].protocol_now.connectionLost()
+        self.failureResultOf(response, PeerGone)
+        self.assertEqual(list(self.n1.peers.hellos()), ["n3"])

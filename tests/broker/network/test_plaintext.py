@@ -77,3 +77,12 @@ class PlaintextTests(SynchronousTestCase):
         http_listener(settings, reactor).listen_now(Factory())
         self.assertEqual(reactor.listenTCP.call_args.args[3], "127.0.0.1")
         self.assertIsNone(http_listener(replace(settings, listen_http="off"), reactor))
+
+    def test_listeners_renew_their_certificates(self):
+        """If this failed, clients would get an expired certificate, or one of a retired secret."""
+        listeners = Listeners(NodeSettings(node="n1"), Mock(["listenTCP"]))
+        listeners.trust = Mock()
+        listeners.use(OURS)
+        listeners.tick()
+        listeners.trust.use.assert_called_once_with(OURS)
+        listeners.trust.tick.assert_called_once()

@@ -6,11 +6,13 @@ from types import SimpleNamespace
 from unittest import mock
 from unittest.mock import Mock
 
+from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.files import RealDisk
+from nebula.broker.network.transport import FramedProtocol
 from nebula.broker.replicas.attached_replicas import ONLY_SUBMISSIONS
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import START, InvariantBroken, Position, TopicPartition
@@ -63,11 +65,11 @@ class AttachmentCase(SynchronousTestCase):
         self.extension = Mock(**{"detach.return_value": False, "release.return_value": zeros(Released)})
         self.patch(native, "EXTENSION", self.extension)
         self.patch(boundary, "mismatches", lambda _fields: [])
-        link, self.syncs = Mock(endpoint=lambda: Endpoint(100)), GroupCommit(None)
+        self.link, self.syncs = Mock(endpoint=lambda: Endpoint(100)), GroupCommit(None)
         self.fast_path = FastPath(
             node.replicas,
             node.drain,
-            SimpleNamespace(outbound=lambda *_: link, heard=node.heard),
+            SimpleNamespace(outbound=lambda *_: self.link, heard=node.heard),
             self.syncs,
             float,
             int,
@@ -290,3 +292,72 @@ class ProgressTests(AttachmentCase):
             self.append(**wrong)
             self.flushLoggedErrors(InvariantBroken)
             self.assertEqual([type(each) for each in self.node.failures], [InvariantBroken], wrong)
+
+    def test_the_frame_of_deferred_batches(self):
+        """If this failed, the extension would acknowledge batches before their sync, or never."""
+        self.node.drain.tick()
+        self.attach()
+        self.extension.deferred_entries.return_value = DeferredEntries(table=ENTRY.pack(1, *[0] * 7), data=b"")
+        self.extension.deferred_framed.return_value = []
+        self.node.request = Mock()
+        self.wait(deferred_bytes=1)
+        self.node.run()
+        self.extension.deferred_synced.assert_not_called()
+        self.node.request.call_args.args[2](None)
+        self.extension.deferred_synced.assert_called_once()
+
+    def test_commits_reach_both_sides(self):
+        """If this failed, a queue or a consumer on the fast path would not notice a commit."""
+        wake = Mock()
+        self.node.publish()
+        self.node.run()
+        self.attach()
+        self.replica.watch_commits(wake)
+        self.fast_path.prepare()
+        self.assertTrue(self.extension.set_commit.call_args.args[-1])
+        self.wait(committed=[1])
+        self.acknowledge(2)
+        self.replica.watch_commits(wake, False)
+        self.wait(committed=[1])
+        self.assertEqual(wake.call_count, 2)
+
+    def test_an_error_of_the_extension_ends_the_node(self):
+        """If this failed, a node would go on with an unknown state."""
+        self.extension.wait.side_effect = ValueError
+        self.assertRaises(ValueError, self.wait)
+        self.assertEqual((len(self.flushLoggedErrors(ValueError)), self.fast_path.stopped), (1, True))
+
+
+class DetachingTests(AttachmentCase):
+    def test_each_change_detaches_first(self):
+        """If this failed, the extension would write to a closed descriptor, or to a log that has changed."""
+        for number, change in enumerate(
+            (
+                lambda: self.replica.roll(),
+                lambda: self.replica.rest(),
+                lambda: self.replica.appends.reserve(True),
+                lambda: self.replica.log.chain.active.file.close(),
+                lambda: self.replica.log.chain.active.file.park(),
+                lambda: self.node.replicas.delete(1),
+                lambda: self.fast_path.stop(),
+                lambda: self.link.take_back(),
+                self.fill_disk,
+            )
+        ):
+            self.setUp()
+            self.attach()
+            change()
+            self.assertEqual((self.partitions.attached, self.extension.detach.call_count), ({}, 1), number)
+
+    def fill_disk(self):
+        self.node.drain.space.full = True
+        self.fast_path.prepare()
+
+    def test_a_paused_or_lost_connection(self):
+        """If this failed, the extension would serve a new client with the permissions of the previous one."""
+        for event in (FramedProtocol.pause, FramedProtocol.connectionLost):
+            client = FramedProtocol()
+            client.makeConnection(StringTransport())
+            self.fast_path.attach_connection(client, ConnectionSetup(Endpoint(101), CLIENT))
+            event(client)
+            self.assertEqual(self.fast_path.clients, {})
