@@ -22,6 +22,7 @@ from nebula.cluster.access.acls import (
 )
 from nebula.cluster.commands import decode, encode
 from nebula.cluster.state import ClusterState
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -99,6 +100,7 @@ class DecisionTests(SynchronousTestCase):
                     self.assertEqual(told.allowed, naive(left, who, operation, ask.resource, name))
                     self.assertTrue(told.rule in left or (told.rule is None and not told.allowed))
 
+    @in_tier("gate")
     @given(st.lists(RULES, max_size=8))
     def test_somewhere(self, rules: list[Rule]) -> None:
         """Broken: an idempotent producer is refused though it may write a topic,

@@ -18,6 +18,7 @@ from nebula.cluster.cleaning import (
     new_start,
     wants_roll,
 )
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -112,6 +113,7 @@ class GroupTests(SynchronousTestCase):
         for every, start in ((0, 0), (19, 10), (20, 20), (40, 30), (None, 0)):
             self.assertEqual(new_start(self.rows, 40, NOW, eager, NeededOffsets(True, every, every)), start, every)
 
+    @in_tier("gate")
     @given(
         st.lists(st.tuples(st.integers(0, 100), st.integers(-1, 1000)), min_size=1, max_size=8),
         st.integers(0, 80),

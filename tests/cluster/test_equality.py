@@ -11,6 +11,7 @@ from nebula.records.batch import read_header
 from nebula.records.compaction import filler_batch
 from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record, build_batch
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -30,6 +31,7 @@ def last_values(log: list[Record]) -> dict:
 
 
 class EqualityTests(SynchronousTestCase):
+    @in_tier("gate")
     @given(rows)
     def test_compacted_logs(self, drawn) -> None:
         """If this failed, a copy with a deleted or outdated key would pass, or one that was only compacted at another
@@ -39,6 +41,7 @@ class EqualityTests(SynchronousTestCase):
         wrong = {key for key in source.keys() | copy.keys() if source.get(key) != copy.get(key)}
         self.assertEqual({drawn[each.offset][0] for each in compare_records(logs.get, len(drawn), True)[1]}, wrong)
 
+    @in_tier("gate")
     @given(rows)
     def test_other_logs(self, drawn) -> None:
         """If this failed, a record that only one log has would pass, or be attributed to the other."""

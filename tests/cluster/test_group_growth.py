@@ -28,6 +28,7 @@ from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
 from tests.cluster.consumer_story import Coordinator
+from tests.support.tiers import in_tier
 from tests.support.work import Name, growth
 
 TIER = "quick"
@@ -65,6 +66,7 @@ def consumers(host: Coordinator, count: int, **wants: object) -> ConsumerGroup:
 class AssignorTests(SynchronousTestCase):
     """Members and topics grow together."""
 
+    @in_tier("gate")
     def test_many_topics(self) -> None:
         """If this failed, an assignment would cost members times topics, or more,
         also where only one member's list differs."""
@@ -175,6 +177,7 @@ class CoordinatorTests(SynchronousTestCase):
 
         self.assertLess(growth(prepare, 20), CONSTANT)
 
+    @in_tier("gate")
     def test_aborted_transactions(self) -> None:
         """If this failed, a share group that wants committed records would go through all aborted
         transactions for each batch."""

@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.placement import choose, controller_voters, place, plan_balance, plan_drain, spread_over_racks
 from nebula.supervisor.names import machine_of
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -117,6 +118,7 @@ class MachineTests(SynchronousTestCase):
         moves, _stuck = plan_drain({("t", 0): [1, 2]}, 2, [1, 3, 1001, 1002], machines=numbers)
         self.assertIn(moves["t", 0], ([1, 3], [1, 1002]))
 
+    @in_tier("gate")
     @given(MACHINE_RACKS, st.lists(st.lists(st.sampled_from(WORKERS), min_size=1, max_size=4, unique=True), max_size=5))
     def test_existing_topics(self, racks: dict[str, str], rows: list[list[str]]) -> None:
         """If this failed, partitions from before there were workers would stay together on one machine,
@@ -142,6 +144,7 @@ class BalanceTests(SynchronousTestCase):
             for index, replicas in enumerate(place(NODES[:3], count, factor, {}))
         }
 
+    @in_tier("gate")
     @given(TOPICS, st.integers(3, 6))
     def test_growing(self, topics: list[tuple[int, int]], size: int) -> None:
         """If this failed, a new node would get less than its share of a topic,
@@ -154,6 +157,7 @@ class BalanceTests(SynchronousTestCase):
             self.assertLessEqual(max(counts.values()) - min(counts[node] for node in nodes), 1, topic)
         self.assertEqual(plan_balance(after, nodes), {})
 
+    @in_tier("gate")
     @given(TOPICS, PAIRS)
     def test_racks(self, topics: list[tuple[int, int]], racks: dict[str, str]) -> None:
         """If this failed, balancing would put two replicas into one rack although another rack is free."""

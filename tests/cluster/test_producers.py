@@ -19,6 +19,7 @@ from nebula.model import DecodeError, Position
 from nebula.native.reference import KEPT
 from nebula.records.batch import Header, read_header
 from nebula.records.record import build_batch
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -81,6 +82,7 @@ class StateTests(SynchronousTestCase):
         self.assertIsNone(self.state.check(last._replace(base_sequence=1)))
         self.assertEqual(self.state.check(last), DuplicateBatch(0, Position(4, RECORDS)))
 
+    @in_tier("gate")
     def test_a_bound_in_bytes(self) -> None:
         """If this failed, clients that come and go would fill the memory,
         and each checkpoint would stop the node for seconds."""

@@ -12,6 +12,7 @@ from nebula.model import InvalidBatch
 from nebula.records.batch import Header, RefusedBatch, check_produced, read_header
 from nebula.records.compression import PIECE, compress_to_fit
 from nebula.records.record import build_batch, read_records
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -65,6 +66,7 @@ class RecompressTests(SynchronousTestCase):
             kept, _header = stored(build_batch(rows), wanted, max_message_bytes=str(8 * MAX))
             self.assertEqual([record.value for record in read_records(kept)], [value for _key, value, *_ in rows])
 
+    @in_tier("gate")
     def test_no_more_is_compressed_than_fits(self) -> None:
         """If this failed, one small request could stop a node for seconds:
         longer than the others wait for a leader (scenario 71)."""

@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.shares import AcknowledgeType, RecordState, SharePartition, ShareRefused, ShareSettings, StoredSpan
 from nebula.cluster.shares.partition import MemberAcknowledgements
 from nebula.wire import errors
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -253,6 +254,7 @@ class TestDelays(SynchronousTestCase):
             after = SharePartition(0, stored, now=500, wall_ms=wall_ms)
             self.assertEqual(after.spans[0].until, left and 500 + left)
 
+    @in_tier("gate")
     def test_at_random(self) -> None:
         """If this failed, among delays and fail-overs a job would come early, come after it was accepted,
         or never be done."""

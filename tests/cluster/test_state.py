@@ -21,6 +21,7 @@ from nebula.cluster.commands import (
 from nebula.cluster.state import ClusterState
 from nebula.model import DecodeError
 from tests.support.strategies import CHARACTERS
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -74,6 +75,7 @@ class StateTests(SynchronousTestCase):
     def apply(self, command: Command) -> dict[str, object]:
         return self.state.apply(encode(command))
 
+    @in_tier("gate")
     @given(st.lists(commands, max_size=20), st.integers(0, 20))
     def test_same_log_same_state(self, log: list[Command], cut: int) -> None:
         """If this failed, two nodes (one from a snapshot) would disagree about topics after the same log."""

@@ -22,6 +22,7 @@ from nebula.cluster.groups.streams.topology import (
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 from tests.cluster.outcomes import asked, code
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -308,6 +309,7 @@ class RandomStreamsTests(StreamsStory):
         self.host.time += rng.random()
         self.group.tick(self.host.time)
 
+    @in_tier("gate")
     def test_each_task_runs_once(self) -> None:
         """Broken: after some order of events two threads run one task, two of a process open one folder,
         or a task runs nowhere."""

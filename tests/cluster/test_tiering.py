@@ -13,6 +13,7 @@ from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import ListedObject, ObjectList, local_retention, validate_tiering
 from nebula.records.tier_objects import ObjectName
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -72,6 +73,7 @@ class Configs(SynchronousTestCase):
 
 
 class Lists(SynchronousTestCase):
+    @in_tier("gate")
     def test_against_a_model(self):
         """With overlaps and gaps, offsets would count as uploaded that are not, count twice,
         or leave objects behind."""

@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, restored, validate_configs
 from nebula.cluster.placement import place
 from nebula.cluster.topics import BadTopicName, validate_name
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -107,6 +108,7 @@ class ConfigTests(SynchronousTestCase):
 class PlacementTests(SynchronousTestCase):
     """place."""
 
+    @in_tier("gate")
     @given(st.integers(1, 7), st.integers(0, 40), st.data())
     def test_even(self, count: int, partitions: int, data: st.DataObject) -> None:
         """If this failed, one node would lead or hold more than its share of a new topic."""

@@ -15,6 +15,7 @@ from nebula.cluster.transactions.records import read_key, read_value, transactio
 from nebula.cluster.transactions.transitions import LAST_EPOCH, ProducerIdNeeded
 from nebula.model import DecodeError
 from nebula.wire import errors
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -342,6 +343,7 @@ class AnyOrderTests(SynchronousTestCase):
             self.assertLessEqual(one.producer.epoch, LAST_EPOCH + 1)
             self.assertEqual(read_value(transaction_value(after)), after)
 
+    @in_tier("gate")
     @settings(max_examples=300)
     @given(
         st.lists(st.tuples(STEPS, st.integers(0, 1)), max_size=12),

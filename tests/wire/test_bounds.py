@@ -15,6 +15,7 @@ from nebula.wire.decoding import struct_decoder
 from nebula.wire.encoding import struct_encoder
 from nebula.wire.schema import Field
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -64,6 +65,7 @@ class BoundsTests(SynchronousTestCase):
             with self.assertRaises(wire.UnsupportedVersion):
                 wire._codec("response", api_key, version)
 
+    @in_tier("gate")
     @given(st.sampled_from(sorted(wire.SERVED)), st.integers(0, 16), st.binary(max_size=200))
     def test_garbage_answers(self, api_key: int, version: int, data: bytes) -> None:
         """If this failed, a broken peer's answer would end in a traceback at the client."""

@@ -13,6 +13,7 @@ from nebula import wire
 from nebula.wire.fast_produce import BY_ID, HIGHEST, LOWEST, SingleBatch, SingleBatchReader
 from tests.support.apis import Api
 from tests.support.strategies import CHARACTERS
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -48,6 +49,7 @@ def frame(version: int, correlation_id: int, client_id: str, request: dict[str, 
 class SingleTests(SynchronousTestCase):
     """What the reader takes is what the generic codec reads; all else it leaves alone."""
 
+    @in_tier("gate")
     @given(
         VERSIONS,
         NAMES,
@@ -119,6 +121,7 @@ class SingleTests(SynchronousTestCase):
             assert other is not None
             self.assertEqual((other.layout.topic, other.layout.topic_id), named(version, "u"))
 
+    @in_tier("gate")
     @given(VERSIONS, st.data())
     def test_hostile_bytes(self, version: int, data: st.DataObject) -> None:
         """If this failed, damaged bytes would raise in the reactor, or pass though the generic codec refuses them."""

@@ -13,6 +13,7 @@ from nebula import wire
 from nebula.model import DecodeError
 from nebula.wire.frames import BLOCK, FIRST, GROWTH, MAX_INITIAL_BUFFER_BYTES, FrameReader
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 from tests.wire.bodies import random_body, served
 
 TIER = "quick"
@@ -27,6 +28,7 @@ PRODUCE = {
 class RoundTripTests(SynchronousTestCase):
     """Every request of every version decodes to what was encoded."""
 
+    @in_tier("gate")
     def test_every_request_version(self) -> None:
         """If this failed, some client's version of some call would be misread."""
         rng = random.Random(3)
@@ -56,6 +58,7 @@ class RoundTripTests(SynchronousTestCase):
 class HostileTests(SynchronousTestCase):
     """One error type, whatever the bytes."""
 
+    @in_tier("gate")
     @given(st.sampled_from(sorted(wire.SERVED)), st.integers(0, 16), st.binary(max_size=80))
     def test_garbage_bodies(self, key: int, version: int, body: bytes) -> None:
         """If this failed, hostile bytes would end in a traceback."""
@@ -85,6 +88,7 @@ class FrameTests(SynchronousTestCase):
         for frame in out:
             self.assertFalse(frame.readonly)
 
+    @in_tier("gate")
     @given(st.lists(st.binary(min_size=1, max_size=40_000), max_size=4), st.integers(1, 50_000))
     def test_one_block_for_all(self, bodies: list[bytes], step: int) -> None:
         """If this failed, one connection would get the bytes of another."""
@@ -99,6 +103,7 @@ class FrameTests(SynchronousTestCase):
             [[bytes(f) for f in frames] for frames in out], [[b + b"-" * n for b in bodies] for n in range(3)]
         )
 
+    @in_tier("gate")
     def test_memory_for_what_came(self) -> None:
         """If this failed, four bytes of anybody would cost a hundred megabytes."""
         reader, size = FrameReader(100 << 20), 40 << 20

@@ -30,6 +30,7 @@ from tests.broker.replicas.test_replica import failing
 from tests.cluster.outcomes import asked, code
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -348,6 +349,7 @@ class DeletionTests(ShardTestCase):
         self.assertEqual(set(shard.groups), {"kept"})
         self.assertEqual(set(self.loaded(self.fresh()).groups), {"kept"})
 
+    @in_tier("gate")
     def test_a_topic_that_many_groups_read(self) -> None:
         """If this failed, deleting a topic would stop its groups' coordinators for seconds,
         or take offsets of the topic that was made again under its name."""

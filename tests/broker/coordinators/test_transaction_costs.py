@@ -38,6 +38,7 @@ from tests.support.apis import Api
 from tests.support.simulator.cluster import reactor
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.transactors import TOPIC, Transactor
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -94,6 +95,7 @@ class Producer(Transactor):
 class ClusterTests(SynchronousTestCase):
     """Three nodes, each of which leads a third of the partitions."""
 
+    @in_tier("gate")
     def test_costs(self) -> None:
         """If this failed, a transaction would wait for a commit or a peer call for each of its partitions."""
         counts, write, answer = Counter[str](), TransactionShard.write, PeerCalls.answer
@@ -138,6 +140,7 @@ class ClusterTests(SynchronousTestCase):
             self.assertEqual(cost(older, together=True), [3, 2, 0, 0, 0, 2])
             self.assertEqual(cost(newer, together=False), [3, WIDE * 2 // 3, 0, 0, 0, 2])  # one call for each request
 
+    @in_tier("gate")
     def test_python_handles_no_batch(self) -> None:
         """If this failed, Python would append each partition's first batch and its marker,
         or a permit would outlive its markers."""

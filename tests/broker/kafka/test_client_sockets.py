@@ -34,6 +34,7 @@ from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, Leader, batch
 from tests.native.test_functions import compiled_extension
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -187,6 +188,7 @@ class ClientSocketsTests(SocketCase):
             (self.fast_path.produces, sum(self.leader.server.timings[0].counts)), (len(offsets), len(offsets) + 60)
         )
 
+    @in_tier("gate")
     def test_the_next_client_with_its_descriptor(self) -> None:
         """If this failed, an answer to a client that has left would reach the next one that connects."""
         gc.collect()  # what earlier tests have left open must not be closed in between
@@ -465,6 +467,7 @@ class ClientSocketsTests(SocketCase):
         self.assertEqual(([type(error) for error in ended], self.fast_path.clients), ([ZeroDivisionError], {}))
         self.flushLoggedErrors(ZeroDivisionError, ValueError)
 
+    @in_tier("gate")
     def test_nobody_starves(self) -> None:
         """If this failed, clients that fill every turn with their bytes would keep the same others from
         ever being read."""

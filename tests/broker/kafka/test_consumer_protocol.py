@@ -17,6 +17,7 @@ from nebula.levels import SECOND
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.support.simulator.broker import ManualBroker
+from tests.support.tiers import in_tier
 from tests.support.work import growth
 
 TIER = "quick"
@@ -226,6 +227,7 @@ class CallsTests(SynchronousTestCase):
                 compile_pattern(pattern)(["a", "orders-1", "orders-2", "xorders-3"]), ["orders-1", "orders-2"]
             )
 
+    @in_tier("gate")
     def test_many_offsets(self) -> None:
         """If this failed, a question for all offsets would cost the square of the topics,
         or one for a single offset all of them."""

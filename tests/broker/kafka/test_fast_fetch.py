@@ -21,6 +21,7 @@ from nebula.wire import errors
 from tests.broker.kafka.test_client_sockets import VERSIONS, Client, SocketCase
 from tests.broker.replicas.test_hotpath import TOPIC, VOTERS, batch
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -127,6 +128,7 @@ class FastFetchTests(SocketCase):
         self.assertEqual([consumer.fetch(offsets)[1] for _ in range(2)], [False, True])
         return consumer
 
+    @in_tier("gate")
     def test_equal_responses(self) -> None:
         """If this failed, a consumer would get something else from the fast path than from Python,
         in some version or session."""
@@ -150,6 +152,7 @@ class FastFetchTests(SocketCase):
                 offsets |= {at: ends(row)[-1] for at, row in rows.items() if row["records"] and rng.random() < 0.8}
         self.assertGreater(served, 100)
 
+    @in_tier("gate")
     def test_every_offset_of_a_long_segment(self) -> None:
         """If this failed, a consumer that seeks would get other batches than those from its offset on."""
         consumer = self.attached({WIDE[0]: 0})

@@ -15,6 +15,7 @@ from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -117,6 +118,7 @@ class MetadataTests(SynchronousTestCase):
         self.assertEqual([self.successResultOf(wait)["topics"].number for wait in waits], [MANY] * 3)
         self.assertEqual(self.topic_metadata.encoded, MANY)
 
+    @in_tier("gate")
     def test_others_have_their_turn(self) -> None:
         """Broken: one topic of ten thousand partitions stops the node for as long as it takes to encode all of them."""
         self.know("large", 999, *(PartitionPlacement(10_000 + n, ("n1",)) for n in range(5000)))
@@ -143,6 +145,7 @@ class MetadataTests(SynchronousTestCase):
         rows_there = wire.decode_response(Api.Metadata, 9, memoryview(raw)[4:])[1]["topics"][0]["partitions"]
         self.assertEqual([row["partition_index"] for row in rows_there], list(range(5000)))
 
+    @in_tier("gate")
     def test_ten_thousand_unknown(self) -> None:
         """Broken: ten thousand names in one request are answered wrongly, not at all, or in one long turn."""
         names = [{"name": f"nobody-{n}"} for n in range(10_000)]

@@ -16,6 +16,7 @@ from nebula.wire import errors
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 from tests.support.apis import Api
 from tests.support.shared_clusters import spoiled
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -83,6 +84,7 @@ class WorkTests(Base):
 class UnknownTopicTests(Base):
     """Topics that are not there, or not a client's."""
 
+    @in_tier("gate")
     def test_a_node_that_has_not_caught_up(self) -> None:
         """If this failed, each publish to a node that has just started would log "Unhandled error in Deferred"
         with a traceback."""

@@ -16,6 +16,7 @@ from nebula.cluster.shares import ShareRefused
 from nebula.cluster.transactions import TransactionRefused
 from nebula.model import NebulaError
 from nebula.wire import errors
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -77,6 +78,7 @@ class CodeTests(SynchronousTestCase):
         }
         self.assertEqual(lost, NEVER_ANSWERED)
 
+    @in_tier("gate")
     def test_every_reason_has_a_code(self) -> None:
         """If this failed, a batch that is refused for a new reason would close its producer's connection
         with a traceback."""

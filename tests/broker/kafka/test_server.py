@@ -24,6 +24,7 @@ from nebula.broker.network.transport import KEEPALIVE, listen_tcp
 from nebula.broker.process.limited_warnings import LINES, LimitedWarnings
 from tests.support.apis import Api
 from tests.support.simulator.broker import TurnClock
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -79,6 +80,7 @@ class NonsenseTests(SynchronousTestCase):
             self.assertEqual(b"The console is on P+3000" in transport.value(), bool(answered))
             self.assertIn(said, self.logged.pop())
 
+    @in_tier("gate")
     def test_a_flood_does_not_fill_the_log(self) -> None:
         """If this failed, anybody who reaches the port could fill the disk with log lines."""
         for _ in range(1000):

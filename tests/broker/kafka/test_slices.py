@@ -15,6 +15,7 @@ from nebula.broker.kafka.rows import RowsResponse
 from nebula.broker.process.turns import Pace, Turns
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker, TurnClock
+from tests.support.tiers import in_tier
 from tests.support.work import lines_run
 
 TIER = "quick"
@@ -93,6 +94,7 @@ class ManyPartitionsTests(SynchronousTestCase):
         self.successResultOf(answers[0])
         return max(turns)
 
+    @in_tier("gate")
     def test_a_turn_takes_some(self) -> None:
         """If this failed, each question about a topic with thousands of partitions would stop its nodes for a
         tenth of a second."""

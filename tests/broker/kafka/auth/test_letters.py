@@ -14,6 +14,7 @@ from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, sasl_prepare
 from tests.broker.kafka.auth.client import LoginClient
 from tests.support.simulator.broker import ManualBroker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -44,6 +45,7 @@ class LetterTests(SynchronousTestCase):
                 self.assertEqual(client.connection.principal, f"User:{user}")
                 return 0
 
+    @in_tier("gate")
     def test_what_may_be_set_can_be_used(self) -> None:
         """If this failed, a user would be made who can never log in."""
         for text in KNOWN + NEWER:

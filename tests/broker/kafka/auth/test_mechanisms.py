@@ -101,7 +101,8 @@ class PasswordTests(SynchronousTestCase):
     def test_too_many_at_once(self) -> None:
         """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
         checks = authentication.Checks(type("Never", (), {"run": lambda *_: None})())
-        waits = [checks.fits("x", credential("a", "b")) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
+        known = credential("a", "b")
+        waits = [checks.fits("x", known) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
         self.failureResultOf(waits[-1], CredentialsRejected)
         self.assertNoResult(waits[0])
 

@@ -1,0 +1,141 @@
+"""The stored states of share groups, and the positions of groups as retention and lag see them."""
+
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred, fail, succeed
+
+from nebula.broker.coordinators import shard
+from nebula.broker.coordinators.calls import reset_share_states
+from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
+from nebula.broker.coordinators.lag import LagWatch
+from nebula.cluster.commands import DeleteTopic
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.shares.partition import RecordState, ShareRefused, StoredSpan
+from nebula.cluster.shares.records import TOPIC as SHARE_STATES
+from nebula.cluster.shares.records import pack_spans
+from nebula.model import NebulaError, NotLeading, TopicPartition
+from nebula.wire import errors
+from tests.broker.kafka.apis.test_share_acknowledgements import QueueTestCase
+
+TIER = "quick"
+
+
+class ShareStateTests(QueueTestCase):
+    def setUp(self):
+        super().setUp()
+        self.reset(1)
+        self.states = self.node.shares.states
+        self.shard = self.states.shard_with(self.key)
+
+    def test_outdated_resets_are_refused(self):
+        """If this failed, a late request of a replaced coordinator would discard a group's acknowledgements."""
+
+        def reset(start, term, coordinator):
+            rows = [(term, [*self.key, 1, start])]
+            return self.wait(self.node.peer_calls.ask("n1", reset_share_states, "begin", coordinator, rows))[0][0]
+
+        term = self.shard.term
+        self.assertEqual([reset(2, term, each) for each in ((8, 5), (8, 5), (9, 1))], [errors.NONE] * 3)
+        self.assertEqual(reset(0, term, (8, 4)), errors.FENCED_STATE_EPOCH)
+        self.assertEqual([reset(0, term + step, (8, 5)) for step in (-1, 1)], [errors.NOT_COORDINATOR] * 2)
+        deposed = SimpleNamespace(still_leads=lambda: succeed(False))
+        self.assertEqual(
+            self.wait(Deferred.fromCoroutine(self.states.reset("end", [self.key], deposed))), [errors.NOT_COORDINATOR]
+        )
+        self.assertEqual(self.positions(), [2, 1])
+
+    def test_only_an_identical_write_is_a_repetition(self):
+        """If this failed, a write would be confirmed although another state is stored, or none yet."""
+        state = self.wait(self.shard.read(self.key, 5))._replace(serial=1, start=2)
+        self.assertRaises(ShareRefused, self.shard.read, self.key, 4)
+        self.refuse_appends(SHARE_STATES)
+        writes = [self.shard.replace(self.key, state) for _ in range(2)]
+        self.node.run()
+        for pending in writes:
+            self.failureResultOf(pending, ShareRefused)
+        self.refuse_appends(SHARE_STATES, False)
+        self.assertEqual([self.wait(self.shard.replace(self.key, state)).start for _ in range(2)], [2, 2])
+        for other in (
+            {"start": 3},
+            {"spans": (StoredSpan(2, 3, RecordState.AVAILABLE, 1),)},
+            {"serial": 2, "created_ms": 5},
+        ):
+            self.assertRaises(ShareRefused, self.shard.replace, self.key, state._replace(**other))
+
+    def test_a_repeated_read_needs_confirmed_leadership(self):
+        """If this failed, a replaced coordinator would hand out an old state, and settled jobs would run again."""
+        self.wait(self.shard.read(self.key, 5))
+        self.shard.replica.confirmed = lambda: fail(NotLeading("replaced"))
+        self.failureResultOf(self.shard.read(self.key, 5), ShareRefused)
+
+    def test_an_unexpected_error_is_no_success(self):
+        """If this failed, a bug in a write would confirm acknowledgements or resets that are not stored."""
+        self.assertEqual(self.acquire(), [1])
+        self.shard.replace = self.shard.begin = lambda *_arguments: 1 / 0
+        self.assert_errors(self.wait(self.request("ShareAcknowledge", 1)), errors.UNKNOWN_SERVER_ERROR)
+        self.assert_errors(self.reset(0), errors.UNKNOWN_SERVER_ERROR)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 2)
+
+
+class PositionTests(QueueTestCase):
+    def commit(self, offset):
+        return self.ask(
+            "OffsetCommit", 9, group_id="c", topics=[{"name": "t", "partitions": [{"committed_offset": offset}]}]
+        )
+
+    def needs(self, idle_ms=100):
+        node = self.node
+        rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
+        return self.wait(Deferred.fromCoroutine(rounds.ask([(idle_ms, ["t"])]))).needs(idle_ms, TopicPartition("t", 0))
+
+    def lag(self, name):
+        node = self.node
+        watch = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
+        return self.wait(Deferred.fromCoroutine(watch.of_group(node.groups.shard(name).groups[name], [])))
+
+    def test_both_kinds_of_group_hold_records_until_they_are_idle(self):
+        """If this failed, retention would delete records that a live group has not consumed."""
+        self.node.clock.doubt_ms = lambda: 5
+        self.reset(1)
+        self.now_ms += 1
+        self.commit(2)
+        for self.now_ms, live in ((1105, 1), (1106, 2), (1107, None)):
+            self.assertEqual(self.needs(), (True, live, 1))
+
+    def test_an_unreachable_coordinator_makes_the_result_unknown(self):
+        """If this failed, retention would overlook the groups of a node that is down."""
+        for name in (OFFSETS, SHARE_STATES):
+            self.start()
+            self.add_nodes()
+            self.node.submit(DeleteTopic(name))
+            self.node.create(name, replicas=("n2",))
+            self.node.call = lambda *_call: fail(NebulaError("down"))
+            self.assertFalse(self.needs().known)
+
+    def test_offsets_that_are_not_stored_do_not_count(self):
+        """If this failed, a refused commit or deletion would change a group's position until the next failover."""
+        self.commit(1)
+        self.patch(shard, "BATCH_MAX", 1)
+        self.assert_errors(self.commit(2), errors.INVALID_COMMIT_OFFSET_SIZE)
+        self.assert_errors(
+            self.ask("OffsetDelete", group_id="c", topics=[{"name": "t", "partitions": [{}]}]), errors.MESSAGE_TOO_LARGE
+        )
+        self.assertEqual(self.needs(), (True, 1, 1))
+
+    def test_delayed_jobs_are_not_late(self):
+        """If this failed, a queue would be reported as behind because of a retry delay,
+        or its due jobs would be hidden."""
+        spans = [StoredSpan(0, 1, RecordState.AVAILABLE, 1, 5000), StoredSpan(1, 2, RecordState.ACKNOWLEDGED, 1)]
+        self.reset(0, spans=pack_spans(spans))
+        for self.now_ms, delayed, seconds in ((1000, 1, 0.7), (5000, 0, 4.9)):
+            (row,) = self.lag("g")
+            self.assertEqual((row.records, row.delayed, row.seconds, row.lock_limit), (2, delayed, seconds, 0))
+
+    def test_a_partial_measurement_is_none(self):
+        """If this failed, a group would be reported as caught up while one of its partitions has no leader."""
+        self.commit(3)
+        self.assertEqual([row.records for row in self.lag("c")], [0])
+        self.add_nodes()
+        self.node.create("r", replicas=("n2",))
+        self.assert_ok(self.ask("OffsetCommit", 9, group_id="c", topics=[{"name": "r", "partitions": [{}]}]))
+        self.assertIsNone(self.lag("c"))

@@ -1,0 +1,196 @@
+"""What a transaction coordinator confirms, and which markers a partition's leader writes."""
+
+from twisted.internet.defer import succeed
+
+from nebula.broker.coordinators import transaction_shard
+from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S, MAX_TRANSACTION_TIMEOUT_MS
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.commands import DeleteTopic
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.transactions.records import TOPIC as TRANSACTION_STATES
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from nebula.wire import errors
+from tests.broker.kafka.api_case import ADMIN, ApiTestCase, values
+
+TIER = "quick"
+
+
+class CoordinatorTestCase(ApiTestCase):
+    auth = "on"
+    internal_topics = (OFFSETS, TRANSACTION_STATES)
+
+    def setUp(self):
+        self.start()
+        self.producer = {"transactional_id": "x", **self.assert_ok(self.init())}
+
+    def init(self, name="x", timeout_ms=60_000, **more):
+        return self.ask("InitProducerId", transactional_id=name, transaction_timeout_ms=timeout_ms, **more)
+
+    def add(self, *partitions, version=3, topic="t", **more):
+        body = {**self.producer, "topics": [{"name": topic, "partitions": partitions}], **more}
+        older = {f"v3_and_below_{name}": value for name, value in body.items()}
+        return self.ask("AddPartitionsToTxn", version, transactions=[body], **older)
+
+    def commit(self):
+        return self.send("EndTxn", 4, committed=True, **self.producer)
+
+    def status(self):
+        return values(self.ask("DescribeTransactions", transactional_ids=["x"]), "transaction_state")[0]
+
+
+class CoordinatorTests(CoordinatorTestCase):
+    def test_refused_additions_open_no_transaction(self):
+        """If this failed, a fenced producer, an invalid request or a verification would open a transaction."""
+        self.assert_errors(self.add(0, producer_epoch=5, version=2), errors.PRODUCER_FENCED)
+        self.assert_errors(self.add(0, producer_epoch=5, version=1), errors.INVALID_PRODUCER_EPOCH)
+        self.assert_errors(self.ask("AddOffsetsToTxn", **self.producer | {"producer_epoch": 5}), errors.PRODUCER_FENCED)
+        self.assert_errors(self.add(0, 2), errors.OPERATION_NOT_ATTEMPTED, errors.UNKNOWN_TOPIC_OR_PARTITION)
+        self.assert_errors(self.add(0, version=4, verify_only=True), errors.TRANSACTION_ABORTABLE)
+        self.assert_errors(self.init(producer_id=1), errors.INVALID_REQUEST)
+        self.assertEqual(self.status(), "Empty")
+
+    def test_each_of_the_acls_is_needed(self):
+        """If this failed, a user could fence another's producer, or put markers into a denied topic."""
+        self.allow(Operation.WRITE)
+        self.assertEqual(self.ask("ListTransactions")["transaction_states"], [])
+        self.allow(Operation.ALL, "y", Resource.GROUP)
+        self.allow(Operation.DESCRIBE, "x", Resource.TRANSACTIONAL_ID)
+        for response in (self.init(), self.add(0), self.ask("FindCoordinator", key_type=1, coordinator_keys=["y"])):
+            self.assert_errors(response, errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+        self.allow(Operation.WRITE, "x", Resource.TRANSACTIONAL_ID)
+        self.assert_errors(self.add(0, topic="u"), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assert_errors(self.add(0, version=4), errors.CLUSTER_AUTHORIZATION_FAILED)
+        self.assert_errors(
+            self.ask("AddOffsetsToTxn", group_id="g", **self.producer), errors.GROUP_AUTHORIZATION_FAILED
+        )
+        self.assert_ok(self.add(0))
+
+    def test_a_decision_that_is_not_stored_has_no_effect(self):
+        """If this failed, a commit would be confirmed, and the next coordinator would abort its transaction."""
+        self.add(0)
+        self.refuse_appends(TRANSACTION_STATES)
+        self.assert_errors(self.wait(self.commit()), errors.COORDINATOR_NOT_AVAILABLE)
+        self.assertEqual((self.status(), self.replica().end.offset), ("Ongoing", 0))
+
+    def test_one_change_at_a_time(self):
+        """If this failed, a transaction could be both committed and aborted, or expire while it begins."""
+        self.add(0)
+        first, second = (
+            self.node.ask("EndTxn", 4, {**self.producer, "committed": each}, ADMIN) for each in (True, False)
+        )
+        self.assert_ok(self.wait(first))
+        self.assert_errors(self.wait(second), errors.CONCURRENT_TRANSACTIONS)
+        pending = self.node.ask("AddOffsetsToTxn", 3, {**self.producer, "group_id": "g"}, ADMIN)
+        self.node.transactions.shard("x").forget(["x"], self.now_ms)
+        self.assert_ok(self.wait(pending))
+        self.assertEqual(self.status(), "Ongoing")
+
+    def test_limits(self):
+        """If this failed, clients could exhaust the coordinator's memory, or existing producers would be refused."""
+        self.patch(transaction_shard, "MAX_SHARD_BYTES", 1)
+        self.patch(transaction_shard, "MAX_TRANSACTION_PARTITIONS", 1)
+        self.assert_errors(self.init("y", MAX_TRANSACTION_TIMEOUT_MS), errors.POLICY_VIOLATION)
+        self.assert_ok(self.add(0))
+        self.assert_errors(self.add(1), errors.POLICY_VIOLATION)
+
+    def test_the_timeout_runs_from_the_first_partition(self):
+        """If this failed, a step of the wall clock would abort a transaction, or additions would prolong it."""
+        self.add(0)
+        self.now_ms += 10**6
+        self.add(1)
+        for seconds, status in ((59, "Ongoing"), (LATE_S, "CompleteAbort")):
+            self.node.step_on(seconds)
+            self.node.step_on()
+            self.assertEqual(self.status(), status)
+
+    def test_expiry_allows_for_a_wrong_clock(self):
+        """If this failed, a node whose clock is ahead would delete transactional IDs that are in use."""
+        self.patch(type(self.node.clock), "doubt_ms", lambda _clock: 5)
+        self.setUp()
+        for passed_ms, status in ((EXPIRY_MS + 4, "Empty"), (1, "")):
+            self.now_ms += passed_ms
+            self.node.step_on(EXPIRY_S + 1)
+            self.assertEqual(self.status(), status)
+
+
+class MarkerTests(CoordinatorTestCase):
+    def test_a_transaction_is_complete_only_with_all_markers(self):
+        """If this failed, a transaction would hang in a partition whose leader has refused its marker."""
+        self.add_nodes()
+        self.node.create("r", replicas=("n2",))
+        self.add(0)
+        self.add(0, topic="r")
+        self.assert_ok(self.wait(self.commit()))
+        self.node.cluster.hinted([(self.node.cluster.topic("r").partitions[0].group, 1, "n2")])
+        for code in (
+            errors.REQUEST_TIMED_OUT,
+            errors.TRANSACTION_COORDINATOR_FENCED,
+            errors.NOT_LEADER_OR_FOLLOWER,
+            errors.INVALID_PRODUCER_EPOCH,
+        ):
+            self.assertEqual(self.status(), "PrepareCommit")
+            self.node.call = lambda *_call, code=code: succeed([code])
+            self.node.step_on(0.2)
+        self.assertEqual(self.status(), "CompleteCommit")
+
+    def test_a_lagging_coordinator_takes_no_topic_for_deleted(self):
+        """If this failed, a partition of a new topic would never get its marker."""
+        self.add(0)
+        self.node.submit(DeleteTopic("t"))
+        controller = self.node.cluster.controller
+        controller.read_point = lambda: succeed(controller.applied + 1)
+        self.wait(self.commit())
+        self.assertEqual(self.status(), "PrepareCommit")
+        del controller.read_point
+        self.node.step_on(0.2)
+        self.assertEqual(self.status(), "CompleteCommit")
+
+    def test_a_marker_is_written_only_in_its_term(self):
+        """If this failed, a late copy of a marker would end the producer's next transaction."""
+        term = self.replica().term
+        rows = [("t", partition, 7, 0, True, 1, each) for partition, each in ((0, term - 1), (1, term), (0, term + 1))]
+        refused = errors.NOT_LEADER_OR_FOLLOWER
+        self.assertEqual(self.wait(self.node.transactions.markers.write_in_term(rows)), [refused, errors.NONE, refused])
+        self.assertEqual([self.replica(partition=each).end.offset for each in (0, 1)], [0, 1])
+
+    def test_markers_that_are_not_written(self):
+        """If this failed, a marker would shift a mirror's offsets, miss a group's offsets,
+        or count without a majority."""
+
+        def write(topic):
+            return self.node.transactions.markers.write([(topic, 0, 7, 0, True, 1)])
+
+        self.create_mirrored("copy")
+        self.assertEqual((self.wait(write("copy")), self.replica("copy").end.offset), ([errors.NONE], 0))
+        self.node.submit(DeleteTopic(OFFSETS))
+        replica = self.lead_replicated(OFFSETS)
+        self.assertEqual(self.wait(write(OFFSETS)), [errors.COORDINATOR_LOAD_IN_PROGRESS])
+        self.node.step_on()
+        pending = write(OFFSETS)
+        self.depose(replica)
+        self.assertEqual(self.wait(pending), [errors.NOT_LEADER_OR_FOLLOWER])
+
+    def test_a_fenced_marker_commits_no_offsets(self):
+        """If this failed, a marker that the log has refused would move a group."""
+        self.producer |= self.init()
+        topics = [{"name": "t", "partitions": [{"committed_offset": 5}]}]
+        self.assert_ok(self.ask("TxnOffsetCommit", 5, group_id="g", topics=topics, **self.producer))
+        for topic, code in ((OFFSETS, errors.INVALID_PRODUCER_EPOCH), ("t", errors.NONE)):
+            self.assertEqual(
+                self.wait(self.node.transactions.markers.write([(topic, 0, self.producer["producer_id"], 0, True, 1)])),
+                [code],
+            )
+        self.assertEqual(self.ask("OffsetFetch", 7, group_id="g")["topics"], [])
+
+    def test_a_loading_coordinator_lists_nothing(self):
+        """If this failed, an operator would take a live transaction for a hanging one, and abort it."""
+        self.node.submit(DeleteTopic(TRANSACTION_STATES))
+        self.lead_replicated(TRANSACTION_STATES)
+        markers = [{"producer_id": 7, "topics": [{"name": "t", "partition_indexes": [0]}]}]
+        self.node.transactions.tick = lambda: None
+        self.assert_errors(self.ask("WriteTxnMarkers", markers=markers), errors.COORDINATOR_NOT_AVAILABLE)
+        batch = build_batch([(b"k", None, (), 1)])
+        self.replica(TRANSACTION_STATES).append(batch, read_header(batch))
+        self.node.run()
+        self.assert_errors(self.ask("ListTransactions"), errors.COORDINATOR_LOAD_IN_PROGRESS)

@@ -1,0 +1,186 @@
+"""The APIs of classic groups, and those that commit, fetch and delete offsets."""
+
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.commands import SetConfigs
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.groups.records import OffsetWriter
+from nebula.cluster.mirrors import MIRROR
+from nebula.wire import errors
+from tests.broker.kafka.api_case import UNKNOWN_ID, ApiTestCase, values
+
+TIER = "quick"
+
+SUBSCRIBED_TO_T = b"\0\0" + b"\0\0\0\1\0\1t" + b"\xff" * 4
+"""A consumer's subscription: version 0, the topic t, and no user data."""
+
+
+class GroupTestCase(ApiTestCase):
+    auth = "on"
+    internal_topics = (OFFSETS,)
+
+    def join(self, kind="consumer", metadata=SUBSCRIBED_TO_T):
+        """Make a stable group of one member, and return the fields that identify the member."""
+        body = {"group_id": "g", "session_timeout_ms": 10_000, "rebalance_timeout_ms": 10_000, "protocol_type": kind}
+        joined = self.assert_ok(self.ask("JoinGroup", 3, protocols=[{"name": "range", "metadata": metadata}], **body))
+        member = {"group_id": "g", "member_id": joined["member_id"], "generation_id": joined["generation_id"]}
+        self.assertEqual(
+            self.ask("SyncGroup", 3, assignments=[{**member, "assignment": b"a"}], **member)["assignment"], b"a"
+        )
+        return member
+
+    def send_commit(self, offset, topic="t", row=(), **more):
+        topics = [{"name": topic, "partitions": [{"committed_offset": offset, **dict(row)}]}]
+        return self.send("OffsetCommit", 9, **{"group_id": "g", "topics": topics, **more})
+
+    def commit(self, *arguments, **more):
+        return self.wait(self.send_commit(*arguments, **more))
+
+    def offsets(self, group="g"):
+        return values(self.assert_ok(self.ask("OffsetFetch", 7, group_id=group)), "name", "committed_offset")
+
+    def delete_offsets(self, *names):
+        return self.ask("OffsetDelete", group_id="g", topics=[{"name": name, "partitions": [{}]} for name in names])
+
+
+class ClassicGroupTests(GroupTestCase):
+    def test_errors_of_a_member_are_returned(self):
+        """If this failed, a fenced member would be told that all is well."""
+        member = self.join()
+        self.assert_ok(self.ask("Heartbeat", **member))
+        for wrong, code in (
+            ({"generation_id": 9}, errors.ILLEGAL_GENERATION),
+            ({"member_id": "x"}, errors.UNKNOWN_MEMBER_ID),
+        ):
+            body = member | wrong
+            self.assert_errors(self.ask("Heartbeat", **body), code)
+            self.assert_errors(self.ask("SyncGroup", 3, **body), code)
+            self.assert_errors(self.commit(1, generation_id_or_member_epoch=body["generation_id"], **body), code)
+        self.assert_errors(self.commit(1), errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(self.offsets(), [])
+        self.assert_errors(
+            self.ask("LeaveGroup", group_id="g", members=[member, {"member_id": "x"}]), errors.UNKNOWN_MEMBER_ID
+        )
+        self.assert_errors(self.ask("Heartbeat", **member), errors.UNKNOWN_MEMBER_ID)
+
+    def test_only_an_empty_group_is_deleted(self):
+        """If this failed, running consumers or another group would lose their offsets."""
+        self.commit(1)
+        self.commit(2, group_id="h")
+        member = self.join()
+        self.assert_errors(
+            self.ask("DeleteGroups", groups_names=["g", "x"]), errors.NON_EMPTY_GROUP, errors.GROUP_ID_NOT_FOUND
+        )
+        self.assertEqual(self.offsets(), ["t", 1])
+        self.assert_ok(self.ask("LeaveGroup", 2, **member))
+        self.assert_ok(self.ask("DeleteGroups", groups_names=["g"]))
+        self.assertEqual((self.offsets(), self.offsets("h")), ([], ["t", 2]))
+
+    def test_listing_follows_filters_and_acls(self):
+        """If this failed, a script that deletes empty groups would get the wrong ones,
+        or users would see all groups."""
+
+        def listed(**filters):
+            return sorted(values(self.ask("ListGroups", **filters), "group_id"))
+
+        self.join()
+        self.commit(2, group_id="h")
+        self.assertEqual((listed(states_filter=["EMPTY"]), listed(types_filter=["share"])), (["h"], []))
+        response = self.assert_errors(self.ask("DescribeGroups", groups=["g", "h", "x"]), errors.GROUP_ID_NOT_FOUND)
+        self.assertEqual(values(response, "group_state"), ["Stable", "Empty", "Dead"])
+        self.allow(Operation.READ, "g", Resource.GROUP)
+        self.assertEqual(listed(), ["g"])
+        self.allow(Operation.DESCRIBE, CLUSTER_NAME, Resource.CLUSTER)
+        self.assertEqual(listed(), ["g", "h"])
+
+
+class OffsetTests(GroupTestCase):
+    def test_offsets_of_subscribed_topics_are_not_deleted(self):
+        """If this failed, OffsetDelete would make a running consumer start over."""
+        self.assert_errors(self.delete_offsets("t"), errors.GROUP_ID_NOT_FOUND)
+        self.node.create("u")
+        self.commit(1)
+        self.commit(2, "u")
+        self.commit(3, row={"partition_index": 1})
+        for how, code in (
+            ({"kind": "connect"}, errors.NON_EMPTY_GROUP),
+            ({"metadata": b"?"}, errors.GROUP_SUBSCRIBED_TO_TOPIC),
+        ):
+            member = self.join(**how)
+            self.assert_errors(self.delete_offsets("u"), code)
+            self.ask("LeaveGroup", 2, **member)
+        self.assertEqual(self.offsets(), ["t", 1, 3, "u", 2])
+        member = self.join()
+        self.assert_errors(
+            self.delete_offsets("t", "u", "x"), errors.GROUP_SUBSCRIBED_TO_TOPIC, errors.UNKNOWN_TOPIC_OR_PARTITION
+        )
+        self.assertEqual(self.offsets(), ["t", 1, 3])
+        self.ask("LeaveGroup", 2, **member)
+        self.assert_ok(self.delete_offsets("t"))
+        self.assertEqual(self.offsets(), ["t", 3])
+
+    def test_refused_offsets_are_not_stored(self):
+        """If this failed, a commit would take effect although it was refused."""
+        longest = "m" * self.node.settings.offset_metadata_max
+        self.assert_errors(self.commit(9, generation_id_or_member_epoch=0), errors.GROUP_ID_NOT_FOUND)
+        self.assert_ok(self.commit(1, row={"committed_metadata": longest}))
+        self.assert_errors(self.commit(9, row={"committed_metadata": longest + "m"}), errors.OFFSET_METADATA_TOO_LARGE)
+        for index in (-1, 2):
+            self.assert_errors(self.commit(9, row={"partition_index": index}), errors.UNKNOWN_TOPIC_OR_PARTITION)
+        topics = [{"topic_id": UNKNOWN_ID, "partitions": [{}], "partition_indexes": [0]}]
+        self.assert_errors(self.ask("OffsetCommit", group_id="g", topics=topics), errors.UNKNOWN_TOPIC_ID)
+        self.assert_errors(
+            self.ask("OffsetFetch", groups=[{"group_id": "g", "topics": topics}]), errors.UNKNOWN_TOPIC_ID
+        )
+        self.assertEqual(self.offsets(), ["t", 1])
+
+    def test_offsets_need_an_acl_on_their_topic(self):
+        """If this failed, an ACL on a group would let a user read and change its offsets in all topics."""
+        self.commit(1)
+        self.allow(Operation.ALL, "g", Resource.GROUP)
+        self.assertEqual(self.offsets(), [])
+        response = self.ask("OffsetFetch", 7, group_id="g", topics=[{"name": "t", "partition_indexes": [0]}])
+        self.assertEqual(
+            values(self.assert_errors(response, errors.TOPIC_AUTHORIZATION_FAILED), "committed_offset"), [-1]
+        )
+        self.allow(Operation.DESCRIBE)
+        self.assert_errors(self.commit(9), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assert_errors(self.delete_offsets("t"), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assertEqual(self.offsets(), ["t", 1])
+
+    def test_the_source_offset_of_a_mirror_is_kept(self):
+        """If this failed, a mirror could not tell a local commit from a copied one, and would overwrite it."""
+
+        def origin():
+            return values(self.ask("OffsetFetch", 7, group_id="g"), "source_offset")
+
+        self.node.client.software = "nebula"
+        self.commit(1, row={"source_offset": 0, "writer": OffsetWriter.MIRROR})
+        self.node.submit(SetConfigs("t", {MIRROR: "m"}))
+        self.assertEqual(origin(), [0])
+        self.commit(2, row={"source_offset": 7, "writer": OffsetWriter.MIRROR})
+        self.assertEqual(origin(), [0])
+        self.assertEqual(self.node.groups.shard("g").groups["g"].offsets["t", 0].writer, OffsetWriter.CLIENT)
+
+
+class ReplicatedCoordinatorTests(GroupTestCase):
+    internal_topics = ()
+
+    def test_responses_wait_for_a_majority(self):
+        """If this failed, a replaced coordinator would acknowledge changes that are lost, or return old offsets."""
+        replica = self.lead_replicated(OFFSETS)
+        self.node.step_on()
+        for group in "gh":
+            pending = self.send_commit(1, group_id=group)
+            self.assertNoResult(pending)
+            self.replicate(replica)
+            self.assert_ok(self.wait(pending))
+        requests = [
+            self.send_commit(2),
+            self.send("OffsetFetch", 7, group_id="g"),
+            self.send("OffsetDelete", group_id="g", topics=[{"name": "t", "partitions": [{}]}]),
+            self.send("DeleteGroups", groups_names=["h"]),
+        ]
+        self.depose(replica)
+        requests += [self.send(api, group_id="g") for api in ("Heartbeat", "LeaveGroup", "OffsetDelete")]
+        for pending in requests:
+            self.assert_errors(self.wait(pending), errors.NOT_COORDINATOR)

@@ -1,0 +1,155 @@
+"""What Produce acknowledges and Fetch returns, in-process publishing, and schema validation."""
+
+import json
+
+from nebula.broker.kafka.publish import PublishFailed
+from nebula.broker.kafka.refusals import CloseConnection
+from nebula.broker.kafka.schema_topic import SCHEMAS_TOPIC
+from nebula.cluster.access.acls import Operation
+from nebula.cluster.admission import CODECS, RecordsRefused, recompressed
+from nebula.cluster.commands import DeleteTopic, SetConfigs
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.records.batch import TRANSACTIONAL, read_header
+from nebula.records.record import build_batch
+from nebula.wire import errors
+from tests.broker.kafka.api_case import ApiTestCase, values
+from tests.broker.kafka.auth.client import LoginClient
+
+TIER = "quick"
+
+
+def record(value=b"v", **more):
+    return build_batch([(None, value, (), 1)], **more)
+
+
+class RecordTests(ApiTestCase):
+    auth = "on"
+
+    def fetch(self, offset, topic="t", **more):
+        rows = [{"fetch_offset": offset, "partition_max_bytes": 1000, **more}]
+        return self.send("Fetch", 12, topics=[{"topic": topic, "partitions": rows}])
+
+    def test_invalid_produce_requests_store_nothing(self):
+        """If this failed, a batch would be stored or acknowledged although its request is invalid."""
+        plain = record()
+        zstd = recompressed(memoryview(plain), read_header(plain), CODECS["zstd"], None, 1000)[0]
+        transactional = record(producer_id=1, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL)
+        for batch, more, code in (
+            (plain, {"acks": 2}, errors.INVALID_REQUIRED_ACKS),
+            (plain, {"version": 13}, errors.UNKNOWN_TOPIC_ID),
+            (None, {}, errors.CORRUPT_MESSAGE),
+            (zstd, {"version": 6}, errors.UNSUPPORTED_COMPRESSION_TYPE),
+            (transactional, {}, errors.INVALID_TXN_STATE),
+            (transactional, {"transactional_id": "without a coordinator"}, errors.NOT_ENOUGH_REPLICAS),
+        ):
+            self.assert_errors(self.wait(self.send_batch(batch, **more)), code)
+        self.failureResultOf(self.send_batch(None, acks=0), CloseConnection)
+        self.assertEqual(values(self.wait(self.send_batch(zstd, version=7)), "base_offset"), [0])
+
+    def test_a_topic_id_bypasses_no_check(self):
+        """If this failed, a client could write to a denied or an internal topic by naming its ID."""
+        self.node.create(OFFSETS)
+        self.allow(Operation.WRITE, OFFSETS)
+        self.allow(Operation.DESCRIBE)
+        data = [{"topic_id": self.topic_id(name), "partition_data": [{"records": record()}]} for name in (OFFSETS, "t")]
+        self.assert_errors(
+            self.ask("Produce", acks=-1, topic_data=data),
+            errors.INVALID_TOPIC_EXCEPTION,
+            errors.TOPIC_AUTHORIZATION_FAILED,
+        )
+        self.assertEqual(self.replica().end.offset, 0)
+        self.assert_errors(self.wait(self.fetch(0)), errors.TOPIC_AUTHORIZATION_FAILED)
+
+    def test_the_response_waits_for_every_partition(self):
+        """If this failed, records without a majority would be acknowledged or read, also with acks=1."""
+        replica = self.lead_replicated()
+        data = [{"name": name, "partition_data": [{"records": record()}]} for name in "tr"]
+        pending = self.send("Produce", 11, acks=1, topic_data=data)
+        self.assertNoResult(pending)
+        for offset in (0, 1):
+            self.assertEqual(
+                values(self.assert_ok(self.wait(self.fetch(offset, "r"))), "high_watermark", "records"), [0, b""]
+            )
+        beyond = [self.fetch(2, "r"), self.fetch(2, "r", last_fetched_epoch=1)]
+        self.depose(replica)
+        for each in (pending, *beyond):
+            self.assert_errors(self.wait(each), errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_a_new_leader_reports_no_high_watermark(self):
+        """If this failed, consumers would see the end of a partition go back after an election."""
+        self.lead_replicated(serving=False)
+        self.assert_errors(self.wait(self.fetch(0, "r")), errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_divergence(self):
+        """If this failed, a consumer would miss a truncation, or rewind without one."""
+        self.produce(1, 2)
+        for offset, epoch, diverges in ((2, 1, False), (3, 1, True), (1, 2, True)):
+            self.assertEqual(
+                2 in values(self.assert_ok(self.wait(self.fetch(offset, last_fetched_epoch=epoch))), "end_offset"),
+                diverges,
+            )
+        self.assert_errors(self.wait(self.fetch(3)), errors.OFFSET_OUT_OF_RANGE)
+
+    def test_publishing_in_process(self):
+        """If this failed, `publish` would report success without a leader, or not create its topic."""
+        publish = self.node.broker.publisher.publish
+        self.assertEqual(self.wait(publish("new", "k", "v", partition=0)), {"partition": 0, "offset": 0})
+        self.assertRaises(TypeError, publish, "t", None, 5)
+        self.add_nodes()
+        self.node.create("leaderless", replicas=("n2",))
+        pending = publish("leaderless", None, "v")
+        self.node.clock.pump([0.1] * 101)
+        self.failureResultOf(pending, PublishFailed)
+
+    def test_a_node_can_refuse_all_clients(self):
+        """If this failed, a node with outdated ACLs would go on serving, or never serve again."""
+        client = LoginClient(self.node)
+        self.node.server.refuse_clients("")
+        self.assertFalse(client.closed)
+        self.node.server.refuse_clients("it is stale")
+        self.assertEqual((client.closed, LoginClient(self.node).closed), (True, True))
+        self.node.server.refuse_clients("")
+        self.assertFalse(LoginClient(self.node).closed)
+
+
+class SchemaValidationTests(ApiTestCase):
+    internal_topics = (SCHEMAS_TOPIC,)
+
+    def setUp(self):
+        self.start()
+        self.node.submit(SetConfigs("t", {"confluent.value.schema.validation": "true"}))
+        self.schemas, self.publish = self.node.broker.schemas, self.node.broker.publisher.publish
+        for number, (subject, deleted) in enumerate((("t-value", False), ("t-value", True), ("t-key", False)), 1):
+            key = {"keytype": "SCHEMA", "subject": subject, "version": number}
+            self.wait(
+                self.publish(
+                    SCHEMAS_TOPIC, json.dumps(key), json.dumps({"id": number, "schema": '"int"', "deleted": deleted})
+                )
+            )
+
+    def write(self, schema_id):
+        return self.wait(self.send_batch(record(schema_id.to_bytes(5) + b"x")))
+
+    def test_only_the_subjects_live_schemas_are_accepted(self):
+        """If this failed, a topic would accept undecodable records, or refuse a new schema for good."""
+        self.assert_errors(self.write(1), errors.NOT_ENOUGH_REPLICAS)
+        self.assert_ok(self.write(1))
+        self.assert_ok(self.wait(self.send_batch(record(None))))
+        for schema_id in (2, 3, 4):
+            self.write(schema_id)  # may be refused for a lookup
+            self.assert_errors(self.write(schema_id), errors.INVALID_RECORD)
+        self.assert_errors(self.wait(self.send_batch(record())), errors.INVALID_RECORD)
+        self.failureResultOf(self.publish("t", None, "v"), RecordsRefused)
+
+    def test_the_store_is_current_only_after_a_confirmed_read(self):
+        """If this failed, the registry would respond from an old copy, or keep the schemas of a deleted topic."""
+        self.node.cluster.caught_up = False
+        self.assertFalse(self.wait(self.schemas.catch_up(False)))
+        self.node.cluster.caught_up = True
+        self.assertEqual((self.wait(self.schemas.catch_up()), self.schemas.offset), (True, 3))
+        self.node.submit(DeleteTopic(SCHEMAS_TOPIC))
+        self.assertEqual((self.wait(self.schemas.catch_up(False)), self.schemas.store.subjects), (True, {}))
+        replica = self.lead_replicated(SCHEMAS_TOPIC)
+        pending = self.schemas.catch_up()
+        self.depose(replica)
+        self.assertFalse(self.wait(pending))

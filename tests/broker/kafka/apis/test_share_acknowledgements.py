@@ -1,0 +1,261 @@
+"""The ACLs of share groups, their offset APIs, and when an acknowledgement is confirmed."""
+
+from nebula.broker.coordinators import led_share_partitions
+from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
+from nebula.cluster.commands import DeleteTopic, EditConfigs
+from nebula.cluster.config_edits import LETTER_TOPICS
+from nebula.cluster.group_configs import LETTERS_TO, RESET
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.groups.records import OffsetWriter
+from nebula.cluster.shares.partition import AcknowledgeType, RecordState, StoredSpan
+from nebula.cluster.shares.records import TOPIC as SHARE_STATES
+from nebula.cluster.shares.records import ShareKey, pack_spans
+from nebula.records.schedules import PREFIX as SCHEDULES_OF
+from nebula.wire import errors
+from tests.broker.kafka.api_case import ADMIN, ALICE, ApiTestCase, values
+from tests.broker.kafka.test_streams_protocol import PART, beat
+
+TIER = "quick"
+
+
+class QueueTestCase(ApiTestCase):
+    """The partition t-0 has three jobs, and the member m of the group g reads it."""
+
+    auth = "on"
+    internal_topics = (OFFSETS, SHARE_STATES)
+
+    def setUp(self):
+        self.start()
+        self.epoch = -1
+        self.key = ShareKey("g", self.topic_id().hex(), 0)
+        for timestamp in (100, 200, 300):
+            self.produce(timestamp)
+
+    def configure(self, name, value):
+        self.node.submit(EditConfigs("group", "g", ((name, "set", value),)))
+
+    def join(self, **more):
+        return self.ask("ShareGroupHeartbeat", group_id="g", member_id="m", subscribed_topic_names=["t"], **more)
+
+    def request(self, api="ShareFetch", offset=None, kind=AcknowledgeType.ACCEPT, **more):
+        """The session's next request. It acknowledges `offset`, and a fetch acquires one job."""
+        self.epoch += 1
+        batch = {"first_offset": offset, "last_offset": offset, "acknowledge_types": [kind], **more}
+        topics = [
+            {"topic_id": self.topic_id(), "partitions": [{"acknowledgement_batches": [batch] * (offset is not None)}]}
+        ]
+        session = {"group_id": "g", "member_id": "m", "share_session_epoch": self.epoch}
+        return self.send(api, **session, topics=topics, max_records=1, max_wait_ms=100)
+
+    def acquire(self):
+        return values(self.assert_ok(self.wait(self.request())), "first_offset")
+
+    def reset(self, offset, topic="t", **more):
+        topics = [{"topic_name": topic, "partitions": [{"start_offset": offset, **more}]}]
+        return self.ask("AlterShareGroupOffsets", group_id="g", topics=topics)
+
+    def describe(self, **more):
+        return self.ask("DescribeShareGroupOffsets", groups=[{"group_id": "g", **more}])
+
+    def positions(self):
+        return values(self.assert_ok(self.describe()), "start_offset", "lag")
+
+    def delete_offsets(self):
+        return self.ask("DeleteShareGroupOffsets", group_id="g", topics=[{"topic_name": "t"}])
+
+
+class GroupAuthorizationTests(QueueTestCase):
+    def test_subscriptions_and_descriptions_need_an_acl_on_the_topic(self):
+        """If this failed, an ACL on a group would reveal any topic's partitions and offsets."""
+        self.reset(0)
+        self.assert_ok(self.ask("StreamsGroupHeartbeat", **beat("m", 0, group_id="s")))
+        self.allow(Operation.ALL, "*", Resource.GROUP)
+        self.allow(Operation.DESCRIBE, "log")
+        consumer = beat("m", 0, group_id="c", subscribed_topic_names=["log", "t"], topic_partitions=[])
+        self.assertEqual(self.positions(), [])
+        for code in (errors.TOPIC_AUTHORIZATION_FAILED, errors.NONE):
+            self.assert_errors(self.join(), code)
+            self.assert_errors(self.ask("ConsumerGroupHeartbeat", **consumer), code)
+            self.assert_errors(self.ask("StreamsGroupHeartbeat", **beat("n", 0, group_id="s")), code)
+            self.assert_errors(self.ask("StreamsGroupDescribe", group_ids=["s"]), code)
+            self.assert_errors(self.describe(topics=[{"topic_name": "t", "partitions": [0]}]), code)
+            self.allow(Operation.DESCRIBE)
+
+    def test_a_pattern_matches_only_permitted_topics(self):
+        """If this failed, a pattern would assign topics that the member may not see, or schedule topics."""
+        self.node.create(SCHEDULES_OF + "t", cleanup_policy="compact")
+        self.allow(Operation.READ, "g", Resource.GROUP)
+        for change, expected in (
+            (lambda: self.allow(Operation.READ), {"t"}),
+            (lambda: self.node.submit(RemoveRules((Filter(name="t"),))), set()),
+        ):
+            change()
+            self.node.step_on(3)
+            self.assert_ok(
+                self.ask("ConsumerGroupHeartbeat", **beat("m", 0, subscribed_topic_regex=".*", topic_partitions=[]))
+            )
+            self.assertEqual(self.node.groups.shard("g").groups["g"].subscribed(), expected)
+
+    def test_a_topology_cannot_use_internal_topics(self):
+        """If this failed, an application could make a coordinator's topic its own."""
+        for name in (OFFSETS, "not valid"):
+            topology = {"subtopologies": [{**PART, "source_topics": [name]}]}
+            self.assert_errors(
+                self.ask("StreamsGroupHeartbeat", **beat("m", 0, topology=topology)), errors.STREAMS_INVALID_TOPOLOGY
+            )
+
+    def test_a_session_does_not_outlast_the_permission_to_read(self):
+        """If this failed, jobs could be read and accepted through another user's session, or after a revocation."""
+        self.reset(0)
+        self.allow(Operation.READ, "g", Resource.GROUP)
+        self.allow(Operation.DESCRIBE)
+        self.user = ADMIN
+        self.assertEqual(self.acquire(), [0])
+        self.user = ALICE
+        self.assert_errors(self.wait(self.request(offset=0)), *[errors.TOPIC_AUTHORIZATION_FAILED] * 2)
+        self.allow(Operation.READ)
+        self.assertEqual(self.acquire(), [1])
+        self.node.submit(RemoveRules((Filter(name="t", operation=Operation.READ),)))
+        self.assert_errors(self.wait(self.request(offset=0)), *[errors.TOPIC_AUTHORIZATION_FAILED] * 2)
+        self.assertEqual(self.positions(), [0, 3])
+
+
+class ShareOffsetTests(QueueTestCase):
+    def test_offsets_of_a_running_group_stay(self):
+        """If this failed, a reset or a deletion would repeat or drop the jobs of running workers."""
+        self.join(from_start=True)
+        self.assert_errors(self.reset(2), errors.NON_EMPTY_GROUP)
+        self.assert_errors(self.delete_offsets(), errors.NON_EMPTY_GROUP)
+        self.assert_errors(self.ask("OffsetDelete", group_id="g"), errors.GROUP_ID_NOT_FOUND)
+        self.assertEqual(self.positions(), [0, 3, 0, 0])
+
+    def test_restored_spans_end_with_the_log(self):
+        """If this failed, a restore would settle jobs that are not written yet, or an invalid one would take effect."""
+        span = StoredSpan(2, 9, RecordState.ACKNOWLEDGED, 1)
+        self.assert_ok(self.reset(1, spans=pack_spans([span])))
+        self.assert_errors(self.reset(-1), errors.INVALID_REQUEST)
+        self.assert_errors(self.reset(0, spans=b"?"), errors.INVALID_REQUEST)
+        self.assert_errors(self.reset(0, partition_index=2), errors.UNKNOWN_TOPIC_OR_PARTITION)
+        self.add_nodes()
+        self.node.create("leaderless", replicas=("n2",))
+        self.assert_errors(self.reset(0, "leaderless", spans=pack_spans([span])), errors.LEADER_NOT_AVAILABLE)
+        self.assertEqual(self.positions(), [1, 1])
+        self.assertEqual(values(self.describe(with_spans=True), "spans"), [pack_spans([span._replace(end=3)])])
+
+    def test_a_change_that_is_not_stored_is_an_error(self):
+        """If this failed, a reset or a deletion would be reported as done, and be lost."""
+        self.reset(1)
+        self.refuse_appends(SHARE_STATES)
+        self.assert_errors(self.reset(2, partition_index=1), errors.COORDINATOR_NOT_AVAILABLE)
+        self.assert_errors(self.delete_offsets(), errors.COORDINATOR_NOT_AVAILABLE)
+        self.refuse_appends(SHARE_STATES, False)
+        self.refuse_appends(OFFSETS)
+        self.assert_errors(self.ask("DeleteGroups", groups_names=["g"]), errors.COORDINATOR_NOT_AVAILABLE)
+        self.assertEqual(self.positions(), [1, 2])
+        self.assertEqual(values(self.ask("ListGroups"), "group_state"), ["Empty"])
+        self.assert_errors(self.reset(2), errors.COORDINATOR_NOT_AVAILABLE)
+        self.assert_errors(self.delete_offsets(), errors.COORDINATOR_NOT_AVAILABLE)
+
+    def test_a_queue_without_members_does_not_expire(self):
+        """If this failed, all jobs would run again or be skipped after a week without workers."""
+        self.reset(1)
+        self.now_ms += 10**10
+        self.node.step_on(self.node.settings.offsets_retention_check)
+        self.assertEqual(self.positions(), [1, 2])
+
+    def test_only_a_first_reset_becomes_a_start_offset(self):
+        """If this failed, a share member would take over a consumer group and delete its offsets."""
+
+        def commit(writer):
+            topics = [{"name": "t", "partitions": [{"committed_offset": 2, "writer": writer}]}]
+            self.assert_ok(self.ask("OffsetCommit", 9, group_id="g", topics=topics))
+
+        commit(OffsetWriter.CLIENT)
+        commit(OffsetWriter.FIRST_RESET)
+        self.assert_errors(self.join(), errors.GROUP_ID_NOT_FOUND)
+        self.assert_ok(self.ask("DeleteGroups", groups_names=["g"]))
+        commit(OffsetWriter.FIRST_RESET)
+        self.assert_ok(self.join())
+        self.assertEqual(self.acquire(), [2])
+
+    def test_start_by_duration(self):
+        """If this failed, a new group would skip recent jobs, or run old ones."""
+        self.configure(RESET.name, "by_duration:PT0.8S")
+        self.join(from_start=True)
+        self.assertEqual(self.acquire(), [1])
+
+
+class AcknowledgementTests(QueueTestCase):
+    def setUp(self):
+        super().setUp()
+        self.reset(0)
+        self.assertEqual(self.acquire() + self.acquire(), [0, 1])
+
+    def test_confirmation_waits_for_the_write(self):
+        """If this failed, a job that was confirmed as done would run again after a leader change."""
+        self.refuse_appends(SHARE_STATES)
+        requests = [self.request("ShareFetch", 0), self.request("ShareAcknowledge", 1)]
+        self.node.step_on(1)
+        for pending in requests:
+            self.assertNoResult(pending)
+        self.refuse_appends(SHARE_STATES, False)
+        for pending in requests:
+            self.assert_ok(self.wait(pending))
+        self.assertEqual(self.positions(), [2, 1])
+
+    def test_a_fenced_leader_confirms_nothing(self):
+        """If this failed, a replaced leader would confirm acknowledgements that the next one does not know."""
+        for api, field in (("ShareFetch", "acknowledge_error_code"), ("ShareAcknowledge", "error_code")):
+            self.setUp()
+            self.wait(self.node.shares.states.shard_with(self.key).read(self.key, self.replica().term + 1))
+            response = self.wait(self.request(api, 0))["responses"]
+            self.assertEqual(values(response, field, "first_offset"), [errors.NOT_LEADER_OR_FOLLOWER])
+            self.assertEqual(self.positions(), [0, 3])
+
+    def test_undelivered_jobs_cannot_be_accepted(self):
+        """If this failed, a member could settle a job that nobody has run."""
+        self.assert_errors(self.wait(self.request("ShareAcknowledge", 2, lock_lost=True)), errors.INVALID_REQUEST)
+        self.assert_errors(self.wait(self.request("ShareFetch", 2)), errors.INVALID_REQUEST)
+        self.assertEqual(self.positions(), [0, 3])
+
+    def test_an_idle_partition_keeps_its_locks(self):
+        """If this failed, a running job would be delivered again,
+        because another group's member left or the node stops."""
+        shares = self.node.shares
+        shares.release("other", "m")
+        shares.forget("g")
+        self.node.step_on(1)
+        shares.keep_locks()
+        shares.release("g", "m")
+        self.assertEqual(self.acquire(), [2])
+
+    def test_a_reading_group_stays_live_for_retention(self):
+        """If this failed, retention would take a group that waits for jobs for abandoned."""
+        for offset in range(3):
+            self.assert_ok(self.wait(self.request(offset=offset)))
+        for _ in range(7):
+            self.now_ms += 50_000
+            self.node.step_on(50)
+            self.acquire()
+        self.assertGreater(self.node.shares.states.shard_with(self.key).known(self.key).written_ms, 250_000)
+
+    def test_a_job_without_a_dead_letter_is_reported_as_lost(self):
+        """If this failed, jobs would be dropped without any health problem."""
+        self.wait(self.request("ShareAcknowledge", 0, AcknowledgeType.REJECT))
+        for seconds, lost in ((1, [("g", 1)]), (1, [("g", 1)]), (led_share_partitions.LOST_REPORTED_S, [])):
+            self.node.step_on(seconds)
+            self.assertEqual(self.node.shares.lost_jobs(), lost)
+
+    def test_dead_letters_go_only_to_a_topic_that_accepts_them(self):
+        """If this failed, a group could write into an ordinary topic, or its rejected job would vanish."""
+        self.node.create("dlq.a")
+        self.configure(LETTERS_TO.name, "dlq.a")
+        self.wait(self.request("ShareAcknowledge", 0, AcknowledgeType.REJECT))
+        self.node.step_on(2)
+        self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (0, [0, 3]))
+        self.assertEqual(len(self.node.shares.blocked_dead_letters()), 1)
+        self.node.submit(DeleteTopic("dlq.a"), EditConfigs("cluster", "", ((LETTER_TOPICS.name, "set", "true"),)))
+        for _ in range(4):
+            self.node.step_on(1)
+        self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (1, [1, 2]))
+        self.assertEqual(self.node.shares.blocked_dead_letters(), [])

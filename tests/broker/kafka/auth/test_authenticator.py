@@ -1,0 +1,155 @@
+"""The first user, lockouts, the identity provider's keys, and what an authorizer may cache."""
+
+import json
+from base64 import b64encode
+from pathlib import Path
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric import ec
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.auth import authentication, bearer
+from nebula.broker.kafka.auth.exchange import CredentialsRejected
+from nebula.broker.kafka.auth.passwords import StartRefused, read_password
+from nebula.broker.kafka.connection import Caller
+from nebula.broker.kafka.refusals import CallRefused
+from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
+from nebula.cluster.access.tokens import DelegationToken, MakeToken
+from tests.broker.kafka.api_case import ADMIN, ALICE, BOB, ApiTestCase
+from tests.broker.kafka.auth.test_tokens import SECRET
+from tests.support.simulator.threads import JobsAtOnce
+
+TIER = "quick"
+
+
+class AuthenticatorTests(ApiTestCase):
+    auth = "on"
+
+    @property
+    def authenticator(self):
+        return self.node.broker.authenticator
+
+    def test_the_first_password_is_set_once(self):
+        """If this failed, a node that starts with another password file would replace the administrator's password."""
+        self.authenticator.make_first("first")
+        self.authenticator.make_first("second")
+        self.node.run()
+        self.assertEqual(sorted(self.authenticator.first_with(["first"])), ["SCRAM-SHA-256", "SCRAM-SHA-512"])
+        self.authenticator.replace_first(["SCRAM-SHA-256"], "new")
+        self.node.run()
+        self.assertEqual(self.authenticator.first_with(["first"]), ["SCRAM-SHA-512"])
+
+    def test_a_token_over_http_needs_its_password(self):
+        """If this failed, a token's ID would suffice to act as its owner."""
+        keys, token = self.node.broker.tokens, DelegationToken("id", ALICE, BOB, (), 0, 2000, 2000, SECRET.name)
+        keys.secrets = lambda: (SECRET,)
+        self.node.submit(MakeToken(token))
+        password = b64encode(keys.password(token)).decode()
+        self.assertEqual(self.authenticator.by_password("host", "id", password).proved.user, "alice")
+        self.failureResultOf(self.authenticator.by_password("host", "id", password[:-1]), CredentialsRejected)
+        self.now_ms = 2000
+        self.failureResultOf(self.authenticator.by_password("host", "id", password), CredentialsRejected)
+        self.assertRaises(CredentialsRejected, self.authenticator.by_bearer, "token")
+
+    def test_a_decision_applies_only_to_its_own_question(self):
+        """If this failed, a cached permission would be granted to another user, address, operation or resource."""
+        self.node.submit(
+            AddRules((Rule(ALICE, "127.0.0.2", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "t", True),))
+        )
+        authorizer, alice = self.node.broker.authorizer, Caller(None, host="/127.0.0.2", principal=ALICE)
+        for *question, expected in (
+            (alice, Operation.READ, Resource.TOPIC, True),
+            (alice._replace(principal=BOB), Operation.READ, Resource.TOPIC, False),
+            (alice._replace(principal=ADMIN), Operation.WRITE, Resource.TOPIC, True),
+            (alice._replace(host="/127.0.0.3"), Operation.READ, Resource.TOPIC, False),
+            (alice, Operation.WRITE, Resource.TOPIC, False),
+            (alice, Operation.READ, Resource.GROUP, False),
+        ):
+            self.assertEqual(
+                (authorizer.may(*question, "t"), authorizer.somewhere(*question)), (expected, expected), question
+            )
+        self.assertRaises(CallRefused, authorizer.require, alice, Operation.READ, Resource.TOPIC, "t", "u")
+
+    def test_a_stale_node_serves_only_super_users(self):
+        """If this failed, a node that misses ACL changes would honour revoked permissions."""
+        self.allow(Operation.READ)
+        may = self.node.broker.authorizer.may
+        for self.node.cluster.is_stale, expected in ((False, [True, True]), (True, [False, True])):
+            self.assertEqual(
+                [may(Caller(None, principal=who), Operation.READ, Resource.TOPIC, "t") for who in (ALICE, ADMIN)],
+                expected,
+            )
+
+    def test_authentication_is_required_by_setting_or_by_the_cluster(self):
+        """If this failed, a secured cluster would be open, or an open one would lock its clients out."""
+        for self.auth, expected in (("auto", True), ("off", False)):
+            self.start()
+            self.assertFalse(self.node.broker.authorizer.enabled)
+            self.node.broker.identity.auth_required = True
+            self.assertEqual(self.node.broker.authorizer.enabled, expected)
+
+
+class PasswordTests(SynchronousTestCase):
+    def test_lockouts_per_user_and_per_address(self):
+        """If this failed, passwords could be guessed without limit, or other clients would be locked out."""
+        clock = Clock()
+        failures = authentication.Failures(clock.seconds)
+        for users in (["u"] * authentication.EACH, map(str, range(authentication.ALL))):
+            for user in users:
+                self.assertFalse(failures.too_many("here", "u"))
+                failures.count("here", user)
+            clock.advance(59)
+            self.assertEqual((failures.too_many("here", "u"), failures.too_many("there", "u")), (True, False))
+            clock.advance(1)
+
+    def test_a_missing_or_empty_password_file_is_refused(self):
+        """If this failed, the administrator would get an empty password."""
+        path = Path(self.mktemp())
+        self.assertRaises(StartRefused, read_password, str(path))
+        path.write_text("\nsecond line\n")
+        self.assertRaises(StartRefused, read_password, str(path))
+        path.write_text("secret\nsecond line\n")
+        self.assertEqual(read_password(str(path)), "secret")
+
+
+class ProviderTests(SynchronousTestCase):
+    def setUp(self):
+        self.key, self.path, self.clock = ec.derive_private_key(7, ec.SECP256R1()), Path(self.mktemp()), Clock()
+        self.publish("old")
+        self.provider = bearer.Provider(str(self.path), JobsAtOnce(), self.clock.seconds)
+
+    def publish(self, key_id):
+        public = jwt.algorithms.ECAlgorithm.to_jwk(self.key.public_key(), as_dict=True)
+        self.path.write_text(
+            json.dumps({"keys": [{**public, "kid": key_id}, {"kty": "oct", "k": "AAAA", "kid": "hmac"}]})
+        )
+
+    def knows(self, key_id, after_s):
+        self.clock.advance(after_s)
+        self.provider.get(key_id)  # a refresh serves only later calls
+        return self.provider.get(key_id) is not None
+
+    def test_keys_are_refreshed(self):
+        """If this failed, a withdrawn key would stay valid, or an outage of the provider would lock all clients out."""
+        self.publish("new")
+        self.assertEqual([self.knows("hmac", 0), self.knows("new", 59), self.knows("new", 1)], [False, False, True])
+        self.path.unlink()
+        self.assertTrue(self.knows("new", bearer.RENEWED_S))
+        self.publish("third")
+        self.assertEqual([self.knows("new", bearer.RENEWED_S - 1), self.knows("new", 1)], [True, False])
+
+    def test_all_claims_are_required(self):
+        """If this failed, a token without an expiry, an issuer, an audience or a usable name would be accepted."""
+
+        def verify(claims):
+            return bearer.Verifier(self.provider, "i", "a").verify(
+                jwt.encode(claims, self.key, "ES256", {"kid": "old"})
+            )
+
+        valid = {"exp": 2**33, "iss": "i", "aud": "a", "sub": "u"}
+        self.assertEqual(verify(valid)[:2], ("u", 1000 * 2**33))
+        for name in valid:
+            self.assertRaises(CredentialsRejected, verify, {key: valid[key] for key in valid.keys() - {name}})
+        for user in ("", "a\nb"):
+            self.assertRaises(CredentialsRejected, verify, {**valid, "sub": user})

@@ -1,0 +1,87 @@
+"""Which batches a topic accepts, and the rules of schedule topics."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import levels
+from nebula.cluster import schedules
+from nebula.cluster.admission import Admission, RecordsRefused, TimestampRefused, TopicNotWritable
+from nebula.cluster.configs import FENCED, RESTORING, BadConfig
+from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.mirrors import MIRROR
+from nebula.cluster.topics import BadTopicName, Topic
+from nebula.records.batch import LOG_APPEND_TIME, read_header
+from nebula.records.record import build_batch
+from nebula.records.schedules import MAX_ID_BYTES
+from nebula.records.schedules import PREFIX as SCHEDULES_OF
+
+TIER = "quick"
+
+
+def admit(configs, *timestamps, key=b"k", **more):
+    """The header that a batch gets at the time 1000."""
+    batch, rules = (
+        memoryview(build_batch([(key, b"v", (), each) for each in timestamps], **more)),
+        Admission.of(configs),
+    )
+    return rules.take("t-0", batch, rules.check("t-0", batch), 1000)[1]
+
+
+class AdmissionTests(SynchronousTestCase):
+    def test_closed_topics_accept_nothing(self):
+        """If this failed, producers could write to a mirror, a fenced topic or one that is being restored."""
+        for configs in ({MIRROR: "m"}, {RESTORING: "true"}, {FENCED: "true"}, {MIRROR: "m", RESTORING: "true"}):
+            self.assertRaises(TopicNotWritable, admit, configs, 1)
+            self.assertEqual(
+                (Admission.of(configs).plain, Admission.of(configs).restoring), (False, configs == {RESTORING: "true"})
+            )
+
+    def test_timestamp_bounds_are_inclusive(self):
+        """If this failed, a record outside the topic's bounds would be accepted, or one at a bound refused."""
+        for policy in ("delete", "compact"):
+            configs = {
+                "message.timestamp.before.max.ms": "10",
+                "message.timestamp.after.max.ms": "20",
+                "cleanup.policy": policy,
+            }
+            self.assertEqual(admit(configs, 990, 1020, 1000).max_timestamp, 1020)
+            for timestamps in ((989, 1000), (1000, 1021)):
+                self.assertRaises(TimestampRefused, admit, configs, *timestamps)
+
+    def test_log_append_time(self):
+        """If this failed, a client could set the broker's timestamp, or store a record without a key in a table."""
+        configs = {"message.timestamp.type": "LogAppendTime"}
+        self.assertEqual(admit(configs, 5, key=None).max_timestamp, 1000)
+        self.assertRaises(TimestampRefused, admit, configs, 5, attributes=LOG_APPEND_TIME)
+        self.assertRaises(RecordsRefused, admit, configs | {"cleanup.policy": "compact"}, 5, key=None)
+
+
+class ScheduleTopicTests(SynchronousTestCase):
+    def test_names_and_cleanup_policy(self):
+        """If this failed, records could be scheduled into an internal topic, or retention would delete schedules."""
+        schedules.validate_new(SCHEDULES_OF + "t", levels.SCHEDULES)
+        for target, level in (
+            (OFFSETS, levels.NEWEST),
+            (SCHEDULES_OF + "t", levels.NEWEST),
+            ("t", levels.SCHEDULES - 1),
+        ):
+            self.assertRaises(BadTopicName, schedules.validate_new, SCHEDULES_OF + target, level)
+        for configs in ({"cleanup.policy": "compact"}, {RESTORING: "true"}):
+            schedules.validate_schedule_configs("s", configs)
+        for configs in ({}, {"cleanup.policy": "compact,delete"}):
+            self.assertRaises(BadConfig, schedules.validate_schedule_configs, "s", configs)
+
+    def test_cancellations_need_an_id_and_schedules_a_due_time(self):
+        """If this failed, a record would be acknowledged and never delivered,
+        or a full topic would refuse cancellations."""
+        rows = [(b"a", b"no due time"), (b"", None), (b"a" * (MAX_ID_BYTES + 1), None), (b"a" * MAX_ID_BYTES, None)]
+        batch = memoryview(build_batch([(*row, (), 1) for row in rows]))
+        self.assertEqual([*dict(schedules.invalid_schedules(batch, read_header(batch), lambda _id: "full"))], [0, 1, 2])
+
+    def test_configs_follow_the_target_until_they_differ(self):
+        """If this failed, schedules would be stored with less durability than their topic asks for."""
+        name = "min.insync.replicas"
+        topic = Topic("s", "id", (), {}, {name: "2"})
+        self.assertEqual(schedules.default_configs(topic)[name], "2")
+        self.assertEqual(schedules.following_edits(topic, {name: "2"}, {name: "3"}), ((name, "set", "3"),))
+        self.assertEqual(schedules.following_edits(topic, {name: "2"}, {}), ((name, "delete", None),))
+        self.assertEqual(schedules.following_edits(topic, {name: "1"}, {name: "3"}), ())

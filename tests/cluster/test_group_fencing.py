@@ -1,0 +1,130 @@
+"""Which members may commit, when a group may be deleted, and which of its offsets expire."""
+
+from functools import partial
+
+from nebula.cluster.groups import Committed, JoinRequest
+from nebula.cluster.groups.assigned.group import check_reader, committing_member
+from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic
+from nebula.cluster.groups.offsets import consumed_floors, expired_offsets
+from nebula.wire import errors
+from tests.cluster.consumer_story import ConsumerStory
+from tests.cluster.group_story import Story
+from tests.cluster.outcomes import codes, refusal
+
+TIER = "quick"
+
+T, U = ("t", 0), ("u", 0)
+SUBSCRIPTION = b"\0\1" + b"\0\0\0\1\0\1t" + b"\xff" * 4
+"""Version 1, the topic t and no user data. The owned partitions follow."""
+OWNS_NOTHING, OWNS_T_0 = bytes(4), b"\0\0\0\1\0\1t" + b"\0\0\0\1" + bytes(4)
+
+
+def offset(number):
+    return Committed(number, -1, "", 100)
+
+
+class OffsetRules:
+    """Tests for the groups of both protocols."""
+
+    def test_offsets_in_use_keep_the_group(self):
+        """If this failed, a sweep would delete an offset that is being committed, or its group."""
+        group, offsets = self.group, self.group.offsets
+
+        def deletable():
+            return [*expired_offsets(group, 100)], group.unused
+
+        offsets.keep({T: offset(1)})
+        self.assertEqual(([*expired_offsets(group, 99)], group.idle, group.blank), ([], False, False))
+        offsets.flying.update([T, T])
+        offsets.land([T])
+        self.assertEqual(deletable(), ([], False))
+        offsets.land([T])
+        offsets.wait(7, {T: offset(2)})
+        self.assertEqual(deletable(), ([], False))
+        offsets.end_transaction(7, False)
+        group.since_ms = 100
+        self.assertEqual(deletable(), ([T], True))
+        group.since_ms = 101
+        self.assertEqual(deletable(), ([], True))
+
+    def test_a_failed_deletion_reopens_the_group(self):
+        """If this failed, a group would be deleted twice, or stay unusable after a failed deletion."""
+        self.assertEqual(
+            [self.group.seal(), self.group.seal(), self.group.state, self.group.unused], [True, False, "Dead", False]
+        )
+        self.group.unseal()
+        self.assertEqual(self.group.state, "Empty")
+
+
+class ClassicGroupTests(OffsetRules, Story):
+    def test_the_later_transactional_offset_wins(self):
+        """If this failed, a transaction that commits late would move a group back."""
+        offsets = self.group.offsets
+        for producer in (1, 2, 3):
+            offsets.wait(producer, {T: offset(producer)})
+        for producer, expected in ((2, 2), (1, 2), (3, 3)):
+            self.assertTrue(offsets.in_use(T))
+            offsets.end_transaction(producer, True)
+            self.assertEqual(offsets[T].offset, expected)
+        self.assertEqual([consumed_floors([self.group], since)[T] for since in (100, 101)], [(3, 3), (None, 3)])
+
+    def test_an_overtaken_assignment_is_not_handed_out(self):
+        """If this failed, two members would read one partition after overlapping rebalances."""
+        (first,) = self.join()
+        self.at_once = False
+        self.sync(first, {first.member_id: b"old"})
+        second = self.join()
+        self.assertEqual(codes(self.sync(first)), [errors.REBALANCE_IN_PROGRESS])
+        self.join(first.member_id)
+        waiting = self.sync(second[0])
+        self.waiting.pop()(None)
+        self.assertEqual((waiting, self.group.state), ([], "CompletingRebalance"))
+
+    def test_a_joining_member_keeps_the_offsets(self):
+        """If this failed, offsets would expire while a consumer is joining."""
+        self.group.offsets.keep({T: offset(1)})
+        (refused,) = self.join(require_id=True)
+        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.unused), ([], False))
+        self.group.leave(refused.member_id, None, self.now)
+        self.assertTrue(self.group.unused)
+        self.join()
+        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.seal()), ([], False))
+
+
+class ConsumerGroupTests(OffsetRules, ConsumerStory):
+    def join_classic(self, member_id, instance=None, owned=OWNS_NOTHING):
+        protocols = (("range", SUBSCRIPTION + owned),)
+        request = JoinRequest(
+            member_id, instance, "c", "/h", 10_000, 10_000, "consumer", protocols, True, "", True, None
+        )
+        return refusal(join_classic, self.group, request, "id", self.host.time, lambda _result: None)
+
+    def test_subscribed_offsets_do_not_expire(self):
+        """If this failed, a running consumer of a quiet topic would lose its offset."""
+        self.group.offsets.keep({T: offset(1), U: offset(1)})
+        self.join("m")
+        self.assertEqual(
+            ([*expired_offsets(self.group, 10**9)], self.group.unused, self.group.seal()), ([U], False, False)
+        )
+
+    def test_classic_members_are_fenced(self):
+        """If this failed, a replaced member would go on reading and committing while its group is upgraded."""
+        new = self.join("new")
+        self.assertEqual(self.join_classic(""), errors.MEMBER_ID_REQUIRED)
+        self.assertEqual(self.join_classic("gone", owned=OWNS_T_0), errors.UNKNOWN_MEMBER_ID)
+        self.assertEqual(self.join_classic("old", "i"), errors.NONE)
+        self.restart()
+        group, commit = self.group, partial(committing_member, in_transaction=False)
+        epoch = group.members["old"].epoch
+        for generation, code in (
+            (epoch, errors.NONE),
+            (epoch + 1, errors.ILLEGAL_GENERATION),
+            (-1, errors.ILLEGAL_GENERATION),
+        ):
+            self.assertEqual(refusal(commit, group, "old", None, generation, 8), code)
+            self.assertEqual(refusal(check_reader, group, "old", generation), code)
+            self.assertEqual(refusal(beat_classic, group, "old", "i", generation, 0), code)
+        self.assertEqual(refusal(beat_classic, group, "other", "i", epoch, 0), errors.FENCED_INSTANCE_ID)
+        self.assertEqual(refusal(beat_classic, group, "new", None, new.epoch, 0), errors.UNKNOWN_MEMBER_ID)
+        leave_classic(group, "", "i")
+        self.assertEqual([*group.members], ["new"])

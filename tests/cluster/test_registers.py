@@ -1,0 +1,267 @@
+"""Controller commands that remove something: of mirrors, tiered topics, nodes, users and tokens."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import levels
+from nebula.cluster.access import tokens
+from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Requester, Resource, Rule
+from nebula.cluster.access.users import DropCredential, SetCredential
+from nebula.cluster.commands import (
+    AllocateProducerIdsFrom,
+    CreateTopic,
+    DeleteTopic,
+    EditConfigs,
+    FinalizeLevel,
+    ForgetTier,
+    Reassign,
+    RecordBackup,
+    RecordTierStore,
+    RegisterNode,
+    SetConfigs,
+    UnregisterNode,
+)
+from nebula.cluster.configs import ORDINARY
+from nebula.cluster.mirrors import (
+    MIRROR,
+    PROMOTED,
+    CopyMirrorAcls,
+    MarkMirrorCopies,
+    MirroredLog,
+    MirrorLosses,
+    PromoteMirror,
+    RecordPromotion,
+    ReportMirrorLoss,
+    SetMirror,
+    is_same_topic,
+)
+from nebula.cluster.needed_levels import needed_level
+from nebula.cluster.state import ClusterState
+from nebula.records.schedules import PREFIX as SCHEDULES_OF
+
+TIER = "quick"
+
+TIERED, COMPACTED = {"remote.storage.enable": "true"}, {"cleanup.policy": "compact"}
+
+
+def acl(name, allow=True, pattern=Pattern.LITERAL):
+    return Rule("User:u", "*", Operation.WRITE, Resource.TOPIC, pattern, name, allow)
+
+
+def token(name, owner="User:u", made_ms=0):
+    return tokens.MakeToken(
+        tokens.DelegationToken(name, owner, "User:u", (), made_ms, made_ms + 200, made_ms + 100, "s")
+    )
+
+
+class StateTestCase(SynchronousTestCase):
+    def setUp(self):
+        self.state = ClusterState()
+        self.apply(*(RegisterNode(name, "disk", "host", 1, founded=levels.NEWEST) for name in ("n1", "n2")))
+
+    def apply(self, *commands):
+        """Apply commands that must succeed, and continue from a snapshot, which must therefore have their effects."""
+        for command in commands:
+            self.assertNotIn("error", self.state.carry_out(command))
+        self.state = ClusterState.decode(self.state.encode())
+
+    def assert_refused(self, *commands):
+        for command in commands:
+            self.assertIn("error", self.state.carry_out(command), command)
+
+    def create(self, name, configs=()):
+        """Create a topic whose ID is its name."""
+        self.apply(CreateTopic(name, name, ((0, ("n1",)),), dict(configs)))
+
+
+class TierTests(StateTestCase):
+    def test_objects_are_purged_only_after_compaction_without_tiering(self):
+        """If this failed, a topic's only copy would be purged, or deleted keys would return from old objects."""
+        self.create("t", TIERED)
+        self.create("never", COMPACTED)
+        self.apply(SetConfigs("t", TIERED | COMPACTED), SetConfigs("t", {}), ForgetTier("t"))
+        self.assertEqual((self.state.tiered, self.state.tier_purges), ({"t"}, set()))
+        for compact in (
+            EditConfigs("topic", "t", (("cleanup.policy", "set", "compact"),)),
+            EditConfigs("cluster", "", (("log.cleanup.policy", "set", "compact"),)),
+        ):
+            self.apply(
+                SetConfigs("t", TIERED), SetConfigs("t", {}), compact, SetConfigs("t", {"cleanup.policy": "delete"})
+            )
+            self.assertEqual(self.state.tier_purges, {"t"})
+            self.assert_refused(
+                SetConfigs("t", TIERED), EditConfigs("topic", "t", (("remote.storage.enable", "set", "true"),))
+            )
+            self.apply(ForgetTier("t"))
+            self.assertEqual((self.state.tiered, self.state.tier_purges), (set(), set()))
+
+    def test_the_store_is_replaced_only_knowingly(self):
+        """If this failed, nodes would upload to different buckets, or forget the one that has the records."""
+        for name in "tu":
+            self.create(name, TIERED)
+        self.apply(RecordTierStore("a", "url"), RecordTierStore("a", "new url"))
+        self.assert_refused(RecordTierStore("b", "url"))
+        self.apply(RecordTierStore("b", "url", "a"), DeleteTopic("t"), ForgetTier("t"))
+        self.assertEqual(self.state.tier_store.store_id, "b")
+        self.apply(DeleteTopic("u"), ForgetTier("u"))
+        self.assertIsNone(self.state.tier_store)
+
+    def test_only_an_upgraded_cluster_has_no_grace_period(self):
+        """If this failed, a repeated `nebula upgrade` would remove the grace period of deleted records."""
+        self.apply(FinalizeLevel(levels.NEWEST))
+        self.assertEqual(self.state.tier_grace_ms, 86_400_000)
+        self.state.level = levels.TIER_GRACE - 1
+        self.assertEqual(self.state.tier_grace_ms, 0)
+        self.apply(FinalizeLevel(levels.TIER_GRACE))
+        self.assertEqual(self.state.tier_grace_ms, 0)
+
+
+class MirrorTests(StateTestCase):
+    def setUp(self):
+        super().setUp()
+        for name in "ab":
+            self.apply(SetMirror(name, "source", ".*", ".*", True, 0))
+            self.create(name, {MIRROR: f"{name}/01", "retention.ms": "-1"})
+
+    def test_a_promotion_opens_only_its_own_topics(self):
+        """If this failed, a promotion would stop another mirror, or reset a topic's retention."""
+        self.apply(
+            ReportMirrorLoss(1, 5),
+            ReportMirrorLoss(2, 5),
+            RecordPromotion("a", report=("first",)),
+            RecordPromotion("a"),
+        )
+        topics, mirrors = self.state.topics.topics, self.state.mirrors
+        self.assertEqual(topics["a"].own, {"retention.ms": "-1", PROMOTED: "source"})
+        self.assertIn(MIRROR, topics["b"].own)
+        self.assertEqual(([*mirrors.active], [*mirrors.losses], mirrors.reports), (["b"], [2], {"a": ("first",)}))
+        self.apply(PromoteMirror("a", delete=True))
+        self.assert_refused(PromoteMirror("a"))
+
+    def test_a_mirror_removes_only_what_it_has_copied(self):
+        """If this failed, a change at the source would remove this cluster's own ACLs, or leave revoked ones."""
+        rules = (acl("own"), acl("copied"))
+        self.apply(AddRules(rules[:1]), CopyMirrorAcls("a", rules, ()), CopyMirrorAcls("b", (), rules))
+        self.assertEqual(self.state.access.acls.rules, {*rules})
+        self.apply(CopyMirrorAcls("a", (), rules))
+        self.assertEqual(self.state.access.acls.rules, {acl("own")})
+        self.apply(AddRules(rules), CopyMirrorAcls("a", (), rules))
+        self.assertEqual(self.state.access.acls.rules, {*rules})
+        self.apply(MarkMirrorCopies("a", ("x", "y"), ()), MarkMirrorCopies("a", ("z",), ("x",)))
+        self.assertEqual(self.state.mirrors.copies, {"a": {"y", "z"}})
+
+    def test_a_later_report_clears_no_loss(self):
+        """If this failed, a mirror that has lost records would be reported as complete."""
+        self.apply(
+            ReportMirrorLoss(1, 1, "why", (0, 5), True), ReportMirrorLoss(1, 2, expired=(3, 8)), ReportMirrorLoss(1, 3)
+        )
+        self.assertEqual(self.state.mirrors.losses, {1: MirrorLosses(3, "why", 8, 8, True)})
+
+    def test_identity_of_the_source(self):
+        """If this failed, a mirror would continue from a recreated topic, or miss a truncation."""
+        pairs = (("01", b"\1"), ("00", b"\1"), ("01", b"\0"), ("01", b"\2"))
+        self.assertEqual(
+            [is_same_topic({MIRROR: f"m/{known}"}, seen) for known, seen in pairs], [True, True, True, False]
+        )
+        self.assertEqual([*map(MirroredLog(1, epochs=((3, 0), (4, 10))).epoch_before, (0, 10, 11))], [-1, 3, 4])
+
+
+class AccessTests(StateTestCase):
+    def test_tokens_end_with_their_owners_last_credential(self):
+        """If this failed, a deleted user's tokens would stay valid, or those of others would end."""
+        self.apply(*(SetCredential("u", each, 1, "", "", "") for each in "ab"), token("own"), token("other", "User:v"))
+        for mechanism, left in (("a", {"own", "other"}), ("b", {"other"})):
+            self.apply(DropCredential("u", mechanism))
+            self.assertEqual({*self.state.access.tokens.rows}, left)
+
+    def test_token_limits_and_expiry(self):
+        """If this failed, tokens would be unbounded in number or lifetime, or a valid one would be dropped."""
+        self.patch(tokens, "MAX_EACH", 1)
+        self.patch(tokens, "MAX_TOKENS", 2)
+        self.apply(token("a"))
+        self.assert_refused(token("b", made_ms=99))
+        self.apply(token("b", made_ms=100), token("c", "User:v"), tokens.EndToken("c", 999, 0))
+        self.assert_refused(token("d", "User:w"), tokens.EndToken("a", 999, 0))
+        self.apply(tokens.EndToken("b", 150, 150))
+        self.assertEqual([(each.id, each.ends_ms) for each in self.state.access.tokens.rows.values()], [("c", 200)])
+
+    def test_join_tokens_are_revoked_and_displaced(self):
+        """If this failed, a revoked token would still hand out the cluster's secret."""
+        self.patch(tokens, "MAX_JOIN_TOKENS", 2)
+        self.apply(*(tokens.AddJoinToken(name, "digest", "s", 1) for name in "abc"), tokens.RevokeJoinToken("c"))
+        self.assertEqual([*self.state.access.join_tokens.rows], ["b"])
+
+    def test_a_permission_on_any_topic_respects_denials(self):
+        """If this failed, a user who may write nowhere would get producer IDs, or one who may would not."""
+        prefix = {"pattern": Pattern.PREFIXED}
+        for allowed, denied, expected in (
+            (acl("ab"), acl("*", False), False),
+            (acl("ab"), acl("ab", False), False),
+            (acl("ab"), acl("ab", False, **prefix), False),
+            (acl("ab", **prefix), acl("a", False, **prefix), False),
+            (acl("ab", **prefix), acl("ab", False), True),
+            (acl("ab"), acl("abc", False, **prefix), True),
+            (acl("*"), acl("*", False, **prefix), True),
+        ):
+            self.apply(RemoveRules((Filter(),)), AddRules((allowed, denied)))
+            self.assertEqual(
+                self.state.access.acls.somewhere(Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC),
+                expected,
+                denied,
+            )
+
+    def test_what_each_acl_grants(self):
+        """If this failed, an ACL would grant or deny other operations than Kafka's."""
+        implied = dict.fromkeys(("READ", "WRITE", "DELETE", "ALTER"), "DESCRIBE") | {
+            "ALTER_CONFIGS": "DESCRIBE_CONFIGS"
+        }
+        operations = {*Operation} - {Operation.ANY, Operation.ALL}
+        for operation in operations:
+            for allow, more in ((True, implied.get(operation.name, operation.name)), (False, operation.name)):
+                rule = acl("t", allow)._replace(operation=operation)
+                self.assertEqual({each.name for each in operations if rule.is_about(each)}, {operation.name, more})
+
+    def test_a_prefix_outlasts_the_removal_of_another(self):
+        """If this failed, removing one ACL would disable a denial whose prefix has the same length."""
+        self.apply(AddRules((acl("*"), *(acl(name, False, Pattern.PREFIXED) for name in ("ab", "cd")))))
+        self.state.carry_out(RemoveRules((Filter(name="cd"),)))
+        for name, expected in (("ab", False), ("abc", False), ("a", True), ("xab", True), ("cd", True)):
+            self.assertEqual(
+                self.state.access.acls.verdict(Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC, name).allowed,
+                expected,
+            )
+
+    def test_only_a_real_schedule_topic_belongs_to_its_target(self):
+        """If this failed, an ordinary topic would get another topic's ACLs, and be deleted with it."""
+        real, ordinary = SCHEDULES_OF + "a", SCHEDULES_OF + "b"
+        self.create(real, COMPACTED)
+        self.create(ordinary, {ORDINARY: "true"})
+        topics = self.state.topics
+        self.assertEqual([*map(topics.acl_name, (real, ordinary, SCHEDULES_OF + "c"))], ["a", ordinary, "c"])
+        self.assertEqual((topics.schedules_of("a").name, topics.schedules_of("b")), (real, None))
+
+
+class NodeTests(StateTestCase):
+    def test_a_node_keeps_the_replicas_that_it_may_need(self):
+        """If this failed, a node would delete the controller's log, or a replica that is new or being moved."""
+        for name in ("deleted", "elsewhere", "moving"):
+            self.create(name)
+        for command in (DeleteTopic("deleted"), Reassign("moving", 0, ("n2",))):
+            self.apply(command)
+        self.assertEqual([self.state.departed(name, [0, 1, 2, 3, 4]) for name in ("n1", "n2")], [[1], [1, 2]])
+        self.assert_refused(UnregisterNode("n2"))
+        self.apply(Reassign("moving", 0, ()))
+        self.assert_refused(UnregisterNode("n2"))
+
+    def test_producer_ids_never_go_back(self):
+        """If this failed, two producers would share an ID after a clock was set back, and lose records."""
+        self.assertEqual(
+            [self.state.carry_out(AllocateProducerIdsFrom("n1", 10, floor))["first"] for floor in (100, 50)], [100, 110]
+        )
+
+    def test_backups_and_stores_wait_for_their_levels(self):
+        """If this failed, nodes of an earlier release would stop, or a restart would forget the last backup."""
+        self.assertEqual(
+            [needed_level(RecordBackup(5)), needed_level(RecordTierStore("a", "url"))], [levels.SEVENTH, levels.SIXTH]
+        )
+        self.apply(RecordBackup(5))
+        self.assertEqual(self.state.last_backup_ms, 5)

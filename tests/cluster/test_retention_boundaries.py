@@ -1,0 +1,135 @@
+"""The exact limits at which records are deleted or compacted, and the warnings before a change of them."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.cluster.cleaning import (
+    CompactionConfig,
+    CompactionGain,
+    NeededOffsets,
+    RetentionConfig,
+    SegmentSummary,
+    compaction_gain,
+    is_due,
+    new_start,
+    wants_roll,
+)
+from nebula.cluster.config_deletions import deletion_warning
+from nebula.cluster.configs import UNRECONCILED
+from nebula.cluster.mirrors import MIRROR
+
+TIER = "quick"
+
+SEGMENTS = [SegmentSummary(10 * each, 10 * each + 10, 100, 100 * each + 100) for each in range(4)]
+"""Each has 10 offsets and 100 bytes. Their newest timestamps are 100 to 400."""
+NOW = 1000
+KEEP_ALL = RetentionConfig(True, -1, -1, -1, False, -1, 0, False, 5000)
+UNKNOWN = NeededOffsets(False)
+COMPACTED, TIERED = {"cleanup.policy": "compact"}, {"remote.storage.enable": "true"}
+
+
+def start(needs=UNKNOWN, high=40, **limits):
+    return new_start(SEGMENTS, high, NOW, KEEP_ALL._replace(**limits), needs)
+
+
+class RetentionTests(SynchronousTestCase):
+    def test_each_limit_at_its_boundary(self):
+        """If this failed, retention would delete a segment early, or take a limit of 0 for none."""
+        self.assertEqual([start(ms=each) for each in (-1, 900, 899, 0)], [0, 0, 10, 30])
+        self.assertEqual([start(bytes=each) for each in (301, 300, 0)], [0, 10, 30])
+        self.assertEqual([start(segments=each) for each in (0, 4, 3, 1)], [0, 0, 10, 30])
+        self.assertEqual([start(high=each, ms=0) for each in (19, 20)], [10, 20])
+
+    def test_what_groups_need_at_its_boundary(self):
+        """If this failed, a group would lose its next record, or records would be deleted on incomplete knowledge."""
+        self.assertEqual(
+            [start(NeededOffsets(True, each, 0), groups=True, ms=0) for each in (0, 19, 20, None)], [0, 10, 20, 30]
+        )
+        self.assertEqual(start(NeededOffsets(True, 40, 40), groups=True), 0)
+        self.assertEqual([start(groups=True, ms=0, group_bytes=each) for each in (300, 299, 0)], [0, 10, 30])
+        self.assertEqual(
+            [start(NeededOffsets(True, 40, each), consumed=True) for each in (None, 19, 20, 40)], [0, 10, 20, 30]
+        )
+        self.assertEqual(start(NeededOffsets(False, 40, 40), groups=True, consumed=True, ms=0), 0)
+
+    def test_when_groups_are_asked(self):
+        """If this failed, retention would decide without the offsets that it depends on."""
+        for limit in ("ms", "bytes", "segments"):
+            self.assertEqual(
+                [KEEP_ALL._replace(groups=each, **{limit: 0}).asks_groups for each in (True, False)], [True, False]
+            )
+        self.assertEqual(
+            [KEEP_ALL._replace(consumed=True, delete=each).asks_groups for each in (True, False)], [True, False]
+        )
+        self.assertFalse(KEEP_ALL._replace(groups=True).asks_groups)
+
+    def test_when_the_active_segment_rolls(self):
+        """If this failed, expired records would stay in the active segment, or segments would roll without need."""
+
+        def rolls(log_start=0, high=10, began=50, **limits):
+            return wants_roll(SEGMENTS[0], began, log_start, high, NOW, KEEP_ALL._replace(**limits))
+
+        self.assertEqual([rolls(10), rolls(segment_ms=950), rolls(ms=899), rolls(ms=0)], [True] * 4)
+        self.assertEqual(
+            [
+                rolls(9),
+                rolls(segment_ms=951),
+                rolls(ms=900),
+                rolls(ms=0, high=9),
+                rolls(ms=0, delete=False),
+                rolls(began=-1, segment_ms=1),
+            ],
+            [False] * 6,
+        )
+
+    def test_the_segment_limit_spares_the_bucket(self):
+        """If this failed, a limit on local files would delete a tiered topic's records."""
+        limit = {"nebula.retention.segments": "2"}
+        self.assertEqual([RetentionConfig.of(each).segments for each in (limit, limit | TIERED)], [2, -1])
+
+
+class CompactionTests(SynchronousTestCase):
+    def test_which_topics_are_compacted(self):
+        """If this failed, compaction would drop tombstones that a bucket or a former mirror still needs."""
+        for more, expected in (
+            ({}, True),
+            (TIERED, False),
+            ({UNRECONCILED: "x"}, False),
+            ({UNRECONCILED: "x", MIRROR: "m"}, True),
+        ):
+            self.assertEqual(CompactionConfig.of(COMPACTED | more).compact, expected, more)
+
+    def test_lags_and_ratio_at_their_boundaries(self):
+        """If this failed, records would be compacted before min.compaction.lag.ms, or not after the maximum."""
+        policy = CompactionConfig(True, 0.5, 800, 0, 900)
+        self.assertEqual(compaction_gain(SEGMENTS, 10, NOW, policy, lambda _at: 100), (2, 0.5, False))
+        self.assertEqual(compaction_gain(SEGMENTS, 9, NOW - 1, policy, lambda _at: 98), (1, 1.0, True))
+        gains = ((0.5, False), (0.49, False), (0.1, True), (0, True))
+        self.assertEqual([is_due(CompactionGain(1, *each), policy) for each in gains], [True, False, True, False])
+        self.assertFalse(is_due(CompactionGain(1, 1.0), policy._replace(compact=False)))
+
+
+class WarningTests(SynchronousTestCase):
+    def test_only_the_direction_that_deletes_is_warned_of(self):
+        """If this failed, a config change would delete records without a warning, or a harmless one would get one."""
+        groups = {"nebula.retention.groups": "true"}
+        for base, name, keeps, deletes in (
+            ({}, "retention.ms", "-1", "0"),
+            ({}, "retention.ms", "2", "1"),
+            ({}, "retention.bytes", "-1", "0"),
+            ({}, "nebula.retention.segments", "0", "1"),
+            ({}, "cleanup.policy", "compact", "compact,delete"),
+            ({}, "cleanup.policy", "delete", "compact,delete"),
+            (COMPACTED, "delete.retention.ms", "2", "1"),
+            (COMPACTED, "min.compaction.lag.ms", "2", "1"),
+            ({}, "nebula.retention.groups", "true", "false"),
+            (groups, "nebula.retention.group.bytes", "-1", "0"),
+            (groups, "nebula.retention.group.idle.ms", "2", "1"),
+            ({}, "nebula.retention.consumed", "false", "true"),
+            ({}, "remote.storage.enable", "true", "false"),
+        ):
+            safe, unsafe = base | {name: keeps}, base | {name: deletes}
+            self.assertIn("cannot be recovered", deletion_warning(safe, unsafe) or name)
+            self.assertEqual(
+                {deletion_warning(*each) for each in ((unsafe, safe), (safe, safe), (unsafe, unsafe))}, {None}, name
+            )
+        self.assertIsNone(deletion_warning(COMPACTED, COMPACTED | {"retention.ms": "1"}))

@@ -1,0 +1,75 @@
+"""When a share group's records are settled or given up, and that each such change is marked for storing."""
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.cluster.shares.partition import (
+    AcknowledgeType,
+    MemberAcknowledgements,
+    RecordState,
+    SharePartition,
+    ShareRefused,
+    ShareSettings,
+    StoredSpan,
+    duration_ms,
+)
+
+TIER = "quick"
+
+SETTINGS = ShareSettings(lock_s=10, deliveries=2, letters_to="dlq.a")
+ACCEPT, RELEASE, REJECT = AcknowledgeType.ACCEPT, AcknowledgeType.RELEASE, AcknowledgeType.REJECT
+
+
+class SettlementTests(SynchronousTestCase):
+    """Member a has the offsets 0 and 1, b has 2 and 3, and 4 is available."""
+
+    def setUp(self):
+        self.jobs = SharePartition(0)
+        for member in "ab":
+            self.jobs.acquire(member, 0, 5, 2, 0, SETTINGS)
+
+    def answer(self, member, first, last, kind=ACCEPT, **more):
+        self.jobs.answer(member, [MemberAcknowledgements(first, last, [kind], **more)], 0, SETTINGS)
+
+    def unsettled(self):
+        return [at for span in self.jobs.spans if not span.state.settled for at in range(span.first, span.end)]
+
+    def test_each_change_settles_only_its_records_and_is_stored(self):
+        """If this failed, a job would be lost, or an acknowledgement confirmed without a write."""
+        for change, unsettled in (
+            (lambda: self.answer("b", 2, 3), [0, 1, 4]),
+            (lambda: self.answer("b", 2, 2), [0, 1, 3, 4]),
+            (lambda: self.answer("a", 1, 4, lock_lost=True), [0, 2, 3]),
+            (lambda: self.answer("a", 0, 1, RELEASE), [0, 1, 2, 3, 4]),
+            (lambda: self.answer("a", 0, 1, REJECT), [0, 1, 2, 3, 4]),
+            (lambda: self.jobs.skip(0, 5), [0, 1, 2, 3]),
+            (lambda: self.jobs.trim(1), [1, 2, 3, 4]),
+            (lambda: self.jobs.expire(10, SETTINGS), [0, 1, 2, 3, 4]),
+        ):
+            self.setUp()
+            change()
+            self.assertEqual((self.unsettled(), self.jobs.version > 0), (unsettled, True))
+
+    def test_only_the_holder_settles_a_record(self):
+        """If this failed, a member could accept a job that another is running, or that nobody has run."""
+        for arguments in (("a", 2, 3), ("a", 0, 2), ("b", 4, 4), ("b", 5, 5), ("a", 1, 0)):
+            self.assertRaises(ShareRefused, self.answer, *arguments)
+        self.assertFalse(self.jobs.expire(9.9, SETTINGS))
+        self.jobs.release("a", SETTINGS)
+        self.assertEqual((self.unsettled(), self.jobs.out), ([0, 1, 2, 3, 4], 2))
+
+    def test_a_lowered_limit_leads_to_dead_letters(self):
+        """If this failed, a job beyond the delivery limit would run again, or vanish without a dead letter."""
+        self.jobs = SharePartition(
+            0, [StoredSpan(0, 1, RecordState.AVAILABLE, 2), StoredSpan(1, 2, RecordState.AVAILABLE, 1)]
+        )
+        self.assertEqual(self.jobs.acquire("a", 0, 2, 9, 0, SETTINGS), [(1, 2, 2)])
+        (letter,) = self.jobs.letters()
+        self.assertEqual((self.unsettled(), self.jobs.version), ([0, 1], 1))
+        self.jobs.buried(letter._replace(end=2))
+        self.assertEqual((self.unsettled(), self.jobs.version), ([1], 2))
+
+    def test_durations(self):
+        """If this failed, a group with by_duration would skip records that it should read."""
+        self.assertEqual([*map(duration_ms, ("P1D", "PT1H2M3S", "pt0.5s"))], [86_400_000, 3_723_000, 500])
+        for text in ("P", "PT", "1H", "PT-1S"):
+            self.assertRaises(ValueError, duration_ms, text)
