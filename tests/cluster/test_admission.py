@@ -5,13 +5,14 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import levels
 from nebula.cluster import schedules
 from nebula.cluster.admission import Admission, RecordsRefused, TimestampRefused, TopicNotWritable
+from nebula.cluster.config_edits import validate_topic
 from nebula.cluster.configs import FENCED, RESTORING, BadConfig
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import BadTopicName, Topic
 from nebula.records.batch import LOG_APPEND_TIME, read_header
 from nebula.records.record import build_batch
-from nebula.records.schedules import MAX_ID_BYTES
+from nebula.records.schedules import DUE_MS, MAX_ID_BYTES, Schedule
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
 
 TIER = "quick"
@@ -85,3 +86,28 @@ class ScheduleTopicTests(SynchronousTestCase):
         self.assertEqual(schedules.following_edits(topic, {name: "2"}, {name: "3"}), ((name, "set", "3"),))
         self.assertEqual(schedules.following_edits(topic, {name: "2"}, {}), ((name, "delete", None),))
         self.assertEqual(schedules.following_edits(topic, {name: "1"}, {name: "3"}), ())
+
+    def test_a_valid_schedule_needs_a_topic_that_delivers_it(self):
+        """If this failed, a schedule would be acknowledged by a full or an ordinary topic."""
+        batch = memoryview(
+            build_batch([(b"id", *Schedule(DUE_MS[0], None, b"v", ()).stored(), 1), (b"id", None, (), 1)])
+        )
+        header = read_header(batch)
+        self.assertEqual([*schedules.invalid_schedules(batch, header, lambda _id: "")], [])
+        self.assertEqual([*schedules.invalid_schedules(batch, header, lambda _id: "full")], [(0, "full")])
+        rules = Admission.of({})._replace(check_schedules=schedules.misplaced_schedules)
+        self.assertEqual(len(self.assertRaises(RecordsRefused, rules.take, "t-0", batch, header, 1).record_errors), 1)
+
+
+class ContradictionTests(SynchronousTestCase):
+    def test_a_copy_may_keep_contradictory_configs(self):
+        """If this failed, a topic that a later default contradicts could not be restored, mirrored or fenced."""
+        lags = {"min.compaction.lag.ms": "9", "max.compaction.lag.ms": "5"}
+        self.assertRaises(BadConfig, validate_topic, lags, {}, levels.NEWEST)
+        for more, before in (
+            ({MIRROR: "m"}, None),
+            ({RESTORING: "true"}, None),
+            ({}, {RESTORING: "true"}),
+            ({FENCED: "true"}, lags),
+        ):
+            validate_topic(lags | more, {}, levels.NEWEST, before)

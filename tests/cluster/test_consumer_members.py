@@ -13,6 +13,7 @@ from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings,
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator
 from tests.cluster.outcomes import asked, code
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -158,6 +159,7 @@ class World:
 class RandomTests(SynchronousTestCase):
     """What holds whatever happens."""
 
+    @in_tier("gate")
     def test_each_partition_has_one_reader(self) -> None:
         """Broken: under some order of events two members read one partition, or nobody does for ever."""
         for seed in range(25):

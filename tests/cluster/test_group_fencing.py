@@ -128,3 +128,44 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.assertEqual(refusal(beat_classic, group, "new", None, new.epoch, 0), errors.UNKNOWN_MEMBER_ID)
         leave_classic(group, "", "i")
         self.assertEqual([*group.members], ["new"])
+
+
+class CommitTests(Story):
+    def test_who_may_commit_in_a_transaction(self):
+        """If this failed, a replaced member could commit through a transaction,
+        or a producer without a member could not."""
+        commit, (member,) = partial(self.group.check_commit, now=self.now, in_transaction=True), self.join()
+        for *who, code in (
+            ("", None, -1, errors.NONE),
+            (member.member_id, None, member.generation, errors.NONE),
+            (member.member_id, None, -1, errors.ILLEGAL_GENERATION),
+            ("gone", None, -1, errors.UNKNOWN_MEMBER_ID),
+            ("", "gone", -1, errors.UNKNOWN_MEMBER_ID),
+            ("", None, 0, errors.UNKNOWN_MEMBER_ID),
+        ):
+            self.assertEqual(refusal(commit, *who), code, who)
+
+    def test_a_stored_assignment_does_not_end_the_next_rebalance(self):
+        """If this failed, a member that joins while an assignment is being stored would break its group."""
+        (first,), self.at_once = self.join(), False
+        self.sync(first)
+        self.join()
+        self.waiting.pop()(None)
+        self.assertEqual(self.group.state, "PreparingRebalance")
+
+
+class AssignedCommitTests(ConsumerStory):
+    def test_who_may_commit_without_a_member(self):
+        """If this failed, a tool or a replaced member could overwrite the offsets of a running group."""
+        self.join("m")
+        for *who, in_transaction in (
+            ("", None, -1, False),
+            ("gone", None, -1, True),
+            ("", "gone", -1, True),
+            ("", None, 0, True),
+        ):
+            self.assertEqual(
+                refusal(partial(committing_member, in_transaction=in_transaction), self.group, *who, 9),
+                errors.UNKNOWN_MEMBER_ID,
+            )
+        self.assertIsNone(committing_member(self.group, "", None, -1, 9, in_transaction=True))

@@ -81,6 +81,7 @@ class AssignorTests(SynchronousTestCase):
             for first_has_all in (False, True):
                 self.assertLess(growth(partial(prepare, assign, first_has_all), 5), LINEAR, name)
 
+    @in_tier("gate")
     def test_sticky_is_level(self) -> None:
         """If this failed, the quick way would leave a member with two partitions more than another one that could
         read one of them."""

@@ -89,6 +89,7 @@ def machines_of(replicas: tuple[str, ...] | list[str]) -> set[str]:
 class MachineTests(SynchronousTestCase):
     """Machines with workers."""
 
+    @in_tier("gate")
     @given(MACHINE_RACKS, st.integers(1, 6), st.integers(1, 12))
     def test_new_topics(self, racks: dict[str, str], rf: int, partitions: int) -> None:
         """If this failed, the loss of one machine could take all replicas of a partition,

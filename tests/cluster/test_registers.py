@@ -4,7 +4,16 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import levels
 from nebula.cluster.access import tokens
-from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Requester, Resource, Rule
+from nebula.cluster.access.acls import (
+    AddRules,
+    Filter,
+    Operation,
+    Pattern,
+    RemoveRules,
+    Requester,
+    Resource,
+    Rule,
+)
 from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.cluster.commands import (
     AllocateProducerIdsFrom,
@@ -18,6 +27,7 @@ from nebula.cluster.commands import (
     RecordTierStore,
     RegisterNode,
     SetConfigs,
+    SetDrained,
     UnregisterNode,
 )
 from nebula.cluster.configs import ORDINARY
@@ -265,3 +275,13 @@ class NodeTests(StateTestCase):
         )
         self.apply(RecordBackup(5))
         self.assertEqual(self.state.last_backup_ms, 5)
+
+    def test_only_copies_change_their_members_in_markers(self):
+        """If this failed, a reassignment would shift a restored topic's offsets,
+        or earlier releases would overlook it."""
+        self.apply(SetDrained("n2", True))
+        self.create("ordinary")
+        self.create("copy", {"nebula.restoring": "true"})
+        self.assertEqual([*map(self.state.changes_members_in_markers, (1, 2, 3))], [False, True, False])
+        self.state.level = levels.MEMBERS_IN_MARKERS - 1
+        self.assertFalse(self.state.changes_members_in_markers(2))

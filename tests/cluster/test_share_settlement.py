@@ -73,3 +73,40 @@ class SettlementTests(SynchronousTestCase):
         self.assertEqual([*map(duration_ms, ("P1D", "PT1H2M3S", "pt0.5s"))], [86_400_000, 3_723_000, 500])
         for text in ("P", "PT", "1H", "PT-1S"):
             self.assertRaises(ValueError, duration_ms, text)
+
+    def test_all_rows_of_a_request_are_applied(self):
+        """If this failed, only a request's first acknowledgement would count, although all are confirmed."""
+        self.jobs.acquire("a", 4, 5, 1, 0, SETTINGS)
+        self.jobs.answer("a", [MemberAcknowledgements(*each, [ACCEPT]) for each in ((0, 1), (4, 4))], 0, SETTINGS)
+        self.assertEqual(self.unsettled(), [2, 3])
+
+    def test_a_job_is_given_up_only_after_two_crashes_of_its_own(self):
+        """If this failed, a job would be given up for the crashes of others, or crash workers for ever."""
+        settings, self.jobs = SETTINGS._replace(deliveries=3), SharePartition(0)
+        for alone in (False, False, True, True):
+            reloaded = SharePartition(0, self.jobs.stored())
+            reloaded.recall(self.jobs.uncounted)
+            self.jobs = reloaded
+            self.assertEqual((self.jobs.letters(), self.jobs.portion(settings).last_try), ([], alone))
+            self.jobs.acquire("w", 0, 1, 1, 0, settings)
+            self.jobs.note_worker("w", alone)
+            self.jobs.release("w", settings)
+        self.assertEqual(len(self.jobs.letters()), 1)
+
+    def test_renewals_can_be_disabled(self):
+        """If this failed, a member could hold a job for ever against the group's config, or accept none."""
+        settings = SETTINGS._replace(renews=False)
+        self.assertRaises(
+            ShareRefused, self.jobs.answer, "a", [MemberAcknowledgements(0, 0, [AcknowledgeType.RENEW])], 0, settings
+        )
+        self.jobs.answer("a", [MemberAcknowledgements(0, 0, [ACCEPT])], 0, settings)
+        self.assertEqual(self.jobs.start, 1)
+
+    def test_an_interrupted_job_is_remembered_until_it_is_settled(self):
+        """If this failed, a job that has already started once would be reported as new."""
+        for offset in (0, 1):
+            self.answer("a", offset, offset, RELEASE, not_started=True, interrupted=bool(offset))
+        for log_start, remembered in ((1, {1: 1}), (2, {})):
+            self.jobs.trim(log_start)
+            self.jobs.expire(0, SETTINGS)
+            self.assertEqual(self.jobs.uncounted.total, remembered)

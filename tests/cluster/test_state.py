@@ -53,6 +53,7 @@ commands = st.one_of(
 class CommandTests(SynchronousTestCase):
     """The JSON form."""
 
+    @in_tier("gate")
     @given(commands)
     def test_round_trip(self, command: Command) -> None:
         """If this failed, a command would mean something else after it was read from the log."""

@@ -114,3 +114,8 @@ class TierPolicyTests(SynchronousTestCase):
             validate("-1", "9")
             for limits in (("5", "6"), ("0", "1"), ("5", "-1")):
                 self.assertRaises(BadConfig, validate, *limits)
+
+    def test_disabling_needs_a_confirmation(self):
+        """If this failed, one config change would delete the bucket's records, or tiering could never be disabled."""
+        self.assertRaises(BadConfig, validate_tiering, "t", TIERED, {}, levels.NEWEST, True)
+        validate_tiering("t", TIERED, {"remote.log.delete.on.disable": "true"}, levels.NEWEST, True)

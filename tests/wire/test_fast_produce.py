@@ -75,6 +75,7 @@ class SingleTests(SynchronousTestCase):
             self.assertEqual((single.correlation_id, single.partition), (correlation_id - shift, partition - shift))
             self.assertEqual(single.records, records)
 
+    @in_tier("gate")
     @given(VERSIONS, NAMES, st.integers(0, 2**31 - 1), st.integers(0, 2**62))
     def test_answers_like_the_generic_codec(self, version: int, topic: str, correlation_id: int, offset: int) -> None:
         """If this failed, clients would get other offsets from the fast path than from the generic codec."""

@@ -77,6 +77,7 @@ class HostileTests(SynchronousTestCase):
 class FrameTests(SynchronousTestCase):
     """Frames cut anywhere come out whole."""
 
+    @in_tier("gate")
     @given(st.lists(st.binary(min_size=1, max_size=40_000), max_size=4), st.integers(1, 50_000))
     def test_any_split(self, bodies: list[bytes], step: int) -> None:
         """If this failed, a frame split by TCP would be lost or mixed up."""

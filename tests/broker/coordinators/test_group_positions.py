@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.coordinators import shard
+from nebula.broker.coordinators import consumer_groups, shard
 from nebula.broker.coordinators.calls import reset_share_states
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
@@ -139,3 +139,9 @@ class PositionTests(QueueTestCase):
         self.node.create("r", replicas=("n2",))
         self.assert_ok(self.ask("OffsetCommit", 9, group_id="c", topics=[{"name": "r", "partitions": [{}]}]))
         self.assertIsNone(self.lag("c"))
+
+    def test_a_full_coordinator_accepts_commits_that_need_no_memory(self):
+        """If this failed, a flood of new groups would stop the existing consumers."""
+        self.commit(1)
+        self.patch(consumer_groups, "MAX_GROUPS_BYTES", 0)
+        self.assert_ok(self.commit(2))

@@ -1,14 +1,17 @@
 """What a transaction coordinator confirms, and which markers a partition's leader writes."""
 
-from twisted.internet.defer import succeed
+from twisted.internet.defer import fail, succeed
 
 from nebula.broker.coordinators import transaction_shard
 from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S, MAX_TRANSACTION_TIMEOUT_MS
-from nebula.cluster.access.acls import Operation, Resource
-from nebula.cluster.commands import DeleteTopic
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.cluster.transactions.delegation import MIN_PARTITIONS, Delegation
 from nebula.cluster.transactions.records import TOPIC as TRANSACTION_STATES
-from nebula.records.batch import read_header
+from nebula.cluster.transactions.transitions import ProducerEpoch
+from nebula.model import NotLeading
+from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ADMIN, ApiTestCase, values
@@ -53,6 +56,7 @@ class CoordinatorTests(CoordinatorTestCase):
     def test_each_of_the_acls_is_needed(self):
         """If this failed, a user could fence another's producer, or put markers into a denied topic."""
         self.allow(Operation.WRITE)
+        self.allow(Operation.DESCRIBE, CLUSTER_NAME, Resource.CLUSTER)
         self.assertEqual(self.ask("ListTransactions")["transaction_states"], [])
         self.allow(Operation.ALL, "y", Resource.GROUP)
         self.allow(Operation.DESCRIBE, "x", Resource.TRANSACTIONAL_ID)
@@ -194,3 +198,58 @@ class MarkerTests(CoordinatorTestCase):
         self.replica(TRANSACTION_STATES).append(batch, read_header(batch))
         self.node.run()
         self.assert_errors(self.ask("ListTransactions"), errors.COORDINATOR_LOAD_IN_PROGRESS)
+
+    def test_offsets_of_a_fenced_epoch_are_refused(self):
+        """If this failed, a commit that the log has refused would be confirmed, or never get a response."""
+        self.wait(self.node.transactions.markers.write([(OFFSETS, 0, self.producer["producer_id"], 1, False, 1)]))
+        response = self.ask(
+            "TxnOffsetCommit", 5, group_id="g", topics=[{"name": "t", "partitions": [{}]}], **self.producer
+        )
+        self.assert_errors(response, errors.INVALID_PRODUCER_EPOCH)
+
+    def test_markers_without_a_producer_or_a_replica(self):
+        """If this failed, an invalid marker would be stored, or one for a moved partition would count as written."""
+        rows = [(*row, True, 1, self.replica().term) for row in (("t", 0, -1, 0), ("t", 0, 7, -1), ("moved", 0, 7, 0))]
+        self.assertEqual(
+            self.wait(self.node.transactions.markers.write_in_term(rows)),
+            [errors.INVALID_PRODUCER_EPOCH] * 2 + [errors.NOT_LEADER_OR_FOLLOWER],
+        )
+
+    def test_a_transaction_from_before_a_restore_is_ended(self):
+        """If this failed, an open transaction would hang once its topic is closed to producers."""
+        batch = build_batch(
+            [(None, b"", (), 1)], producer_id=7, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL
+        )
+        self.wait(self.replica().append(batch, read_header(batch)))
+        self.node.submit(SetConfigs("t", {"nebula.restoring": "true"}))
+        self.wait(self.node.transactions.markers.write([("t", 0, 7, 0, False, 1)]))
+        self.assertEqual(self.replica().producers.state.transactions.open, {})
+
+
+class PermitTests(CoordinatorTestCase):
+    """The open transaction has both partitions, and qualifies for permits."""
+
+    def setUp(self):
+        super().setUp()
+        self.add(0)
+        self.add(1)
+        self.shard, self.who = self.node.transactions.shard("x"), ProducerEpoch(self.producer["producer_id"], 0)
+        self.shard.note_end("x", self.who, MIN_PARTITIONS)
+
+    def test_permits_are_for_the_current_undecided_transaction(self):
+        """If this failed, a partition would accept records after the decision, or lose its marker to a late recall."""
+        self.assertFalse(self.shard.delegate("x", self.who._replace(epoch=1), "n2"))
+        self.assertTrue(self.shard.delegate("x", self.who, "n2"))
+        self.shard.remove_unused("x", Delegation(self.who, set()), {("t", 0)})
+        pending = self.node.ask("EndTxn", 5, {**self.producer, "committed": True}, ADMIN)
+        self.assertFalse(self.shard.delegate("x", self.who, "n3"))
+        self.shard.remove_unused("x", self.shard.delegations["x"], {("t", 1)})
+        self.assertEqual(len(self.shard.rows["x"].partitions), 2)
+        self.assert_ok(self.wait(pending))
+
+    def test_a_response_without_a_write_needs_confirmed_leadership(self):
+        """If this failed, a replaced coordinator would admit a late batch,
+        or tell a live producer that it is fenced."""
+        self.shard.replica.confirmed = lambda: fail(NotLeading("replaced"))
+        for more in ({}, {"producer_epoch": 5}, {"version": 4, "verify_only": True}):
+            self.assert_errors(self.add(0, **more), errors.NOT_COORDINATOR)

@@ -7,6 +7,7 @@ from nebula.cluster.groups.records import OffsetWriter
 from nebula.cluster.mirrors import MIRROR
 from nebula.wire import errors
 from tests.broker.kafka.api_case import UNKNOWN_ID, ApiTestCase, values
+from tests.broker.kafka.test_streams_protocol import beat
 
 TIER = "quick"
 
@@ -184,3 +185,33 @@ class ReplicatedCoordinatorTests(GroupTestCase):
         requests += [self.send(api, group_id="g") for api in ("Heartbeat", "LeaveGroup", "OffsetDelete")]
         for pending in requests:
             self.assert_errors(self.wait(pending), errors.NOT_COORDINATOR)
+
+
+class GroupLifetimeTests(GroupTestCase):
+    def test_a_running_group_loses_only_its_unused_offsets(self):
+        """If this failed, expiry would try to delete a group that has members, and keep its old offsets for ever."""
+        self.start(offsets_retention_check=2)
+        self.node.create("u")
+        self.commit(1, "u")
+        member = self.join()
+        self.now_ms += 10**10
+        self.node.step_on(2)
+        self.assertEqual(self.offsets(), [])
+        self.assert_ok(self.ask("Heartbeat", **member))
+
+    def test_a_classic_member_cannot_replace_a_running_group(self):
+        """If this failed, one misconfigured consumer would remove all members of a streams application."""
+        self.assert_ok(self.ask("StreamsGroupHeartbeat", **beat("m", 0)))
+        response = self.ask(
+            "JoinGroup", group_id="g", session_timeout_ms=10_000, protocol_type="consumer", protocols=[{}]
+        )
+        self.assert_errors(response, errors.INCONSISTENT_GROUP_PROTOCOL)
+
+    def test_a_shard_serves_only_in_its_term(self):
+        """If this failed, a coordinator would serve old offsets after losing and regaining its partition."""
+        shard = self.node.groups.shard("g")
+        shard.term -= 1
+        self.assert_errors(self.commit(1), errors.COORDINATOR_LOAD_IN_PROGRESS)
+        shard.term += 1
+        shard.replica.stopped = True
+        self.assertEqual(self.node.groups.shards(), [])

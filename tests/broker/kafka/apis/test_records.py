@@ -9,7 +9,7 @@ from nebula.cluster.access.acls import Operation
 from nebula.cluster.admission import CODECS, RecordsRefused, recompressed
 from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
-from nebula.records.batch import TRANSACTIONAL, read_header
+from nebula.records.batch import CONTROL, TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ApiTestCase, values
@@ -45,6 +45,7 @@ class RecordTests(ApiTestCase):
             self.assert_errors(self.wait(self.send_batch(batch, **more)), code)
         self.failureResultOf(self.send_batch(None, acks=0), CloseConnection)
         self.assertEqual(values(self.wait(self.send_batch(zstd, version=7)), "base_offset"), [0])
+        self.assert_ok(self.wait(self.send_batch(plain, version=6)))
 
     def test_a_topic_id_bypasses_no_check(self):
         """If this failed, a client could write to a denied or an internal topic by naming its ID."""
@@ -153,3 +154,14 @@ class SchemaValidationTests(ApiTestCase):
         pending = self.schemas.catch_up()
         self.depose(replica)
         self.assertFalse(self.wait(pending))
+
+
+class RestoreTests(ApiTestCase):
+    def test_a_restored_batch_belongs_to_no_producer(self):
+        """If this failed, a restore could open or end transactions."""
+        self.node.create("copy", nebula_restoring="true")
+        for more in ({"producer_id": 0}, {"attributes": TRANSACTIONAL}, {"attributes": CONTROL}, {}):
+            batch = (~0).to_bytes(8, signed=True) + record(**more)[8:]
+            self.assert_errors(
+                self.wait(self.send_batch(batch, "copy")), errors.INVALID_RECORD if more else errors.NONE
+            )

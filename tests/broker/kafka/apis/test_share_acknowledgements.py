@@ -259,3 +259,30 @@ class AcknowledgementTests(QueueTestCase):
             self.node.step_on(1)
         self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (1, [1, 2]))
         self.assertEqual(self.node.shares.blocked_dead_letters(), [])
+
+
+class MembershipTests(QueueTestCase):
+    def test_invalid_heartbeats_create_no_group(self):
+        """If this failed, a malformed request would add a member, or leave a group behind."""
+        valid = beat("m", 0, subscribed_topic_names=["t"], topic_partitions=[])
+        streams = (
+            {"instance_id": "i"},
+            {"member_epoch": 1},
+            {"rebalance_timeout_ms": -1},
+            {"topology": None},
+            {"warmup_tasks": None},
+            {"active_tasks": [{"partitions": [0]}]},
+        )
+        for kind, invalid in (("Consumer", ()), ("Share", ({"subscribed_topic_names": []},)), ("Streams", streams)):
+            for wrong in ({"group_id": ""}, {"member_id": " "}, *invalid):
+                self.assert_errors(self.ask(f"{kind}GroupHeartbeat", **valid | wrong), errors.INVALID_REQUEST)
+            self.assert_errors(self.ask(f"{kind}GroupHeartbeat", **beat("m", 1)), errors.GROUP_ID_NOT_FOUND)
+        self.assert_errors(self.ask("Heartbeat", group_id="g"), errors.UNKNOWN_MEMBER_ID)
+        self.assert_errors(self.ask("Heartbeat"), errors.INVALID_GROUP_ID)
+        self.assertEqual(self.ask("ListGroups")["groups"], [])
+
+    def test_a_group_that_waits_for_its_topic_is_in_use(self):
+        """If this failed, a share group with members would count as unused until its topic exists."""
+        self.node.submit(DeleteTopic("t"))
+        self.assert_ok(self.join())
+        self.assertFalse(self.node.groups.shard("g").groups["g"].unused)

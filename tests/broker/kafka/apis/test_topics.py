@@ -6,6 +6,7 @@ from nebula.broker.control.creation import MAX_PARTITIONS
 from nebula.broker.kafka.apis import topics
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.access.quotas import MUTATIONS, AlterQuotas
 from nebula.cluster.commands import CreateTopic, DeleteTopic
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.mirrors import MIRROR
@@ -218,3 +219,19 @@ class PlacementTests(ApiTestCase):
         self.lead_replicated(replicas=("n2", "n1", "n3"))
         self.elect("r")
         self.assertEqual({to for to, _group, message in self.node.said if type(message).__name__ == "TimeoutNow"}, {N2})
+
+
+class DeletionLimitTests(ApiTestCase):
+    def test_the_mutation_quota_covers_growth_and_deletion(self):
+        """If this failed, a client could add or delete partitions beyond its quota."""
+        self.node.submit(AlterQuotas((("user", None),), ((MUTATIONS, 0.01),)))
+        self.node.broker.quotas.tick()
+        self.node.client.pause_requests = lambda _leave: None
+        self.assert_ok(self.ask("CreatePartitions", topics=[{"name": "t", "count": 3}]))
+        self.assert_errors(self.ask("DeleteTopics", 5, topic_names=["t"]), errors.THROTTLING_QUOTA_EXCEEDED)
+
+    def test_schedules_without_a_target_are_deleted(self):
+        """If this failed, such a deletion would be reported as done, and the topic would stay."""
+        self.node.create(SCHEDULES_OF + "gone", cleanup_policy="compact")
+        self.assert_ok(self.ask("DeleteTopics", 5, topic_names=[SCHEDULES_OF + "gone"]))
+        self.assertEqual([*self.state.topics.topics], ["t"])

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -16,7 +17,9 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.tokens import DelegationToken, MakeToken
+from nebula.wire import errors
 from tests.broker.kafka.api_case import ADMIN, ALICE, BOB, ApiTestCase
+from tests.broker.kafka.auth.client import LoginClient
 from tests.broker.kafka.auth.test_tokens import SECRET
 from tests.support.simulator.threads import JobsAtOnce
 
@@ -153,3 +156,39 @@ class ProviderTests(SynchronousTestCase):
             self.assertRaises(CredentialsRejected, verify, {key: valid[key] for key in valid.keys() - {name}})
         for user in ("", "a\nb"):
             self.assertRaises(CredentialsRejected, verify, {**valid, "sub": user})
+
+
+class ExchangeTests(ApiTestCase):
+    auth = "on"
+
+    def test_malformed_plain_messages(self):
+        """If this failed, an empty or oversized password would be checked, or a client could act as another user."""
+        exchange = self.node.broker.authenticator.plain("host")
+        for message in (b"\0\0p", b"\0u\0", b"\0u\0" + b"p" * 2000, b"admin\0u\0p", b"u\0p"):
+            self.assertRaises(CredentialsRejected, exchange.answer, message)
+
+    def test_a_name_outside_saslprep_gets_a_challenge(self):
+        """If this failed, a user whose name has an emoji could be created, and never authenticate."""
+        client = LoginClient(self.node)
+        client.choose()
+        self.assert_ok(client.token("n,,n=\N{GRINNING FACE},r=nonce".encode()))
+
+    def test_authentication_waits_for_the_users(self):
+        """If this failed, a valid password would be refused by a node that has just started or lags behind."""
+        cluster, seen = self.node.cluster, Deferred()
+        cluster.caught_up, cluster.wait_for_seen_topics = False, lambda: seen
+        informed = Deferred.fromCoroutine(self.node.broker.authenticator.informed())
+        self.assertFalse(seen.callbacks)
+        cluster.become_current()
+        self.node.step_on()
+        self.assertNoResult(informed)
+        seen.callback(None)
+        self.assertTrue(self.successResultOf(informed))
+
+    def test_only_deciding_acls_count_as_used(self):
+        """If this failed, an operator would be told that a needed ACL is unused, or creation would need no ACL."""
+        self.allow(Operation.CREATE, "u")
+        self.allow(Operation.READ)
+        rows = [{"name": name, "num_partitions": 1, "replication_factor": 1} for name in "uv"]
+        self.assert_errors(self.ask("CreateTopics", topics=rows, validate_only=True), errors.TOPIC_AUTHORIZATION_FAILED)
+        self.assertEqual([rule.name for rule in self.node.broker.authorizer.needed], ["u"])
