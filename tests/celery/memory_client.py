@@ -43,7 +43,7 @@ class MemoryFeed(QueueFeed):
         self.backlog, self.consumer, self.fetcher = Backlog(Lock()), object.__new__(JobConsumer), self
         self.error, self.has_locks, self.is_stopped, self.has_left = None, True, False, False
         self.on_delivery = lambda _items: None
-        self.acknowledgements = []
+        self.acknowledgements, self.end = [], Deferred()
 
     def acquire(self, record):
         items = [WorkItem(record, None, None)]
@@ -65,6 +65,8 @@ class MemoryFeed(QueueFeed):
 
     async def ended(self):
         self.has_left = self.is_stopped
+        if not self.is_stopped:
+            await self.end
 
 
 class MemoryConsumer:

@@ -82,8 +82,10 @@ class AcknowledgementTests(WorkerCase):
     def test_a_forked_child_leaves_messages_to_its_parent(self):
         """If this failed, the exit of a pool's process would release the tasks of the whole worker."""
         self.deliver(1)
+        self.connection.register_with_event_loop(loop := Mock())
         self.patch(transport, "os", SimpleNamespace(getpid=lambda: -1))
-        self.channel.close()
+        self.connection.close()
+        loop.remove.assert_not_called()
         self.assertEqual((self.acknowledgements, self.feed.is_stopped), ([], False))
 
     def test_cancelling_stops_one_consumer(self):
@@ -124,6 +126,9 @@ class AcknowledgementTests(WorkerCase):
         self.assertEqual(delivered(), 3)
         self.channel.basic_qos(prefetch_count=3)
         self.assertEqual(delivered(), 4)
+        self.feed.error = TimedOut()
+        self.feed.end.callback(None)
+        self.assertRaises(ConnectionError, delivered)
         self.connection.close()
         self.assertEqual(readers, {})
 

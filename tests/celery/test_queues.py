@@ -139,6 +139,11 @@ class PrivateQueueTests(TransportCase):
         self.channel.basic_recover()
         self.assertEqual(self.drain(), list("cdef"))
 
+    def test_a_broadcast_needs_no_lock_to_start(self):
+        """If this failed, a worker would fail at the start of each broadcast task."""
+        self.send_all("a")
+        self.assertIsNone(self.channel.defer_start(self.channel.basic_get("p").delivery_tag, True))
+
     def test_purging_and_deleting_spare_other_queues(self):
         """If this failed, one process would delete the messages of all."""
         self.declare("other", "x", key="k", **PRIVATE)
@@ -152,6 +157,7 @@ class PrivateQueueTests(TransportCase):
         """If this failed, a worker would obey an outdated command, or a monitor would miss events."""
         for name in ("w.pidbox", "celeryev.1"):
             self.declare(name, "x", key="k", message_ttl=3, expires=10)
+        self.declare(RESULTS, expires=10, **PRIVATE)
         for body in ("old", "new"):
             self.send(body, "k", "x", expiration=60)
             self.time.sleep(2)

@@ -12,11 +12,11 @@ from nebula.errors.client import ClientClosed, ClientError
 from nebula.model import StartRefused
 from nebula.testing import Broker, clock, record_ages, threaded
 from nebula.testing.consumed import NotConsumed
-from nebula.testing.faults import runs
+from nebula.testing.faults import injector, runs
 from nebula.testing.faults.kinds import FaultNotInjected
 from nebula.testing.faults.runs import FaultRun
 from nebula.testing.faults.search import parse_faults
-from nebula.testing.processes import ClusterFailed
+from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm.awaited import finished
 from tests.testing.manual_time import ManualTime
 
@@ -31,8 +31,8 @@ class BrokerTests(SynchronousTestCase):
         self.patch(FaultRun, "current", None)
         self.patch(threaded, "Application", Mock(side_effect=self.new_application))
 
-    def new_application(self, *_arguments, env):
-        return Mock(env=env, has_connection=lambda _connection: False)
+    def new_application(self, _command, _max_restarts, before_restart, env):
+        return Mock(env=env, before_restart=before_restart, has_connection=lambda _connection: False)
 
     def start(self, **settings):
         broker = Broker(offsets_partitions=1, **settings).start()
@@ -59,6 +59,7 @@ class BrokerTests(SynchronousTestCase):
         application.stop.assert_called_once()
         self.assertRaises(ClientClosed, client.topics)
         self.assertRaises(ClusterFailed, broker.restart)
+        self.assertRaises(StartRefused, lambda: broker.registry_url)
         self.assertEqual([each for each in (broker, second) if os.path.exists(each.cluster.directory)], [])
         self.assertEqual(self.running, [])
 
@@ -83,6 +84,45 @@ class BrokerTests(SynchronousTestCase):
         self.assertEqual(broker.client().publish("t", None, "c")["offset"], 1)
         broker.stop()
         self.assertEqual(os.listdir(directory), ["data_n1"])
+
+    def test_leaders_and_the_clock_of_several_nodes(self):
+        """If this failed, the leader would stay, or the nodes would outvote the new time."""
+        broker, client = self.start(nodes=3)
+
+        def leaders():
+            replicas = (node.replicas.by_name.get(("t", 0)) for node in broker.cluster.nodes.values())
+            return [each for each in replicas if each is not None and each.serving]
+
+        client.publish("t", None, "a")
+        before = leaders()
+        broker.move_leader("t")
+        self.assertNotIn(leaders(), (before, []))
+        broker.advance(days=8)
+        self.assertEqual(eventually("offsets", lambda: min(ends := client.offsets("t")[0]) >= 0 and ends), (1, 1))
+
+    def test_no_wait_for_an_abandoned_commit_or_a_dead_member(self):
+        """If this failed, a correct application would time out after `fail_commit` or `crash`."""
+        self.patch(injector, "COMMIT_RETRY_S", -1)
+        broker, client = self.start()
+        application = broker.start_application(["program"])
+        application.configure_mock(requests={}, has_connection=lambda _connection: True)
+        client.publish("t", None, "a")
+        broker.fail_commit("g")
+        with client.consume("t", group="g", auto_commit=False, timeout=30) as records:
+            next(records)
+            self.assertRaises(ClientError, records.commit)
+            broker.wait_until_consumed("g", timeout=0)
+            members = client.describe_group("g").members
+            application.before_restart(application)
+            self.assertNotEqual(client.describe_group("g").members, members)
+
+    def test_a_pause_blocks_the_reactor(self):
+        """If this failed, `pause` without a target would do nothing."""
+        broker, pauses = self.enterContext(Broker()), []
+        self.patch(broker._stopping, "wait", pauses.append)
+        broker.pause(5)
+        broker.stop()
+        self.assertEqual((pauses, broker._stopping.is_set()), ([5], True))
 
     def test_a_run_removes_only_its_own_faults_and_data(self):
         """If this failed, one run would disturb the next, or delete the topics of a shared fixture."""

@@ -84,7 +84,7 @@ class ClusterTests(SynchronousTestCase):
         """If this failed, a benchmark that has lost a node would print its figures."""
         for status in (0, 1, -signal.SIGKILL):
             cluster = ScriptedWatchedCluster(self.directory)
-            cluster.stop("n2")
+            self.assertEqual(cluster.stop("n2"), 0)
             cluster.kill("n1")
             cluster.spawn("n1")
             cluster.send_signal("n1", signal.SIGSTOP)

@@ -107,8 +107,19 @@ def shared_failed_teardown(shared_broker):
     shared_broker.topics.add("of this run")
 
 
+@pytest.mark.nebula_faults("fail_publish", clients="app", exclude=["pause"], max_pause=1)
 def correct_passed_always(nebula):
     nebula.publish()
+
+
+def plugins_passed_at_the_second_attempt(nebula):
+    nebula.publish()
+    assert FaultRun.current.is_repetition
+    assert FaultRun.current.timeout_s == 40
+
+
+def plugins_passed_once_without_broker():
+    assert not FaultRun.current.is_repetition
 
 
 def idle_passed_without_requests(nebula):

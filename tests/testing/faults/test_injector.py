@@ -4,6 +4,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.cluster.shares.partition import AcknowledgeType
 from nebula.testing.faults.kinds import OWN_CLIENT
+from nebula.testing.faults.traffic import RunTraffic
 from nebula.testing.storm.late_requests import EVERY_S, LateRequests
 from nebula.wire import errors
 from nebula.wire.errors import NONE, UNKNOWN_SERVER_ERROR
@@ -132,11 +133,13 @@ class ProduceTests(InjectorCase):
         producer = {"transactional_id": "w"} | {name: started[name] for name in ("producer_id", "producer_epoch")}
         adding = producer | {"topics": [{"name": "t", "partitions": [0]}]}
         self.fence_producer("w")
+        self.injector.traffic = RunTraffic()
         for committed, expected in ((False, NONE), (True, errors.PRODUCER_FENCED)):
             self.node.step_on()
             self.call("AddPartitionsToTxn", 3, **{f"v3_and_below_{name}": value for name, value in adding.items()})
             self.assertEqual(error_in(self.call("EndTxn", 3, committed=committed, **producer)), expected)
         self.assertEqual(self.events(), ["the producer is fenced just before the 2nd EndTxn of transactional ID w"])
+        self.assertEqual([each.text for each in self.injector.traffic.effects], ["a transaction was aborted"])
 
     def test_late_requests_of_a_storm(self):
         """If this failed, a storm would delay no request, or continue after the fault is healed."""
@@ -188,6 +191,18 @@ class GroupTests(InjectorCase):
             self.assertEqual(self.injector.abandoned_offsets("g"), expected)
         self.join()
         self.assertEqual(self.injector.abandoned_offsets("g"), {})
+
+    def test_faults_that_cannot_apply_stay_pending(self):
+        """If this failed, a fault for jobs or for members would break a plain commit, or count as injected."""
+        self.expire_lock("g")
+        self.rebalance("g", api="Heartbeat")
+        self.join_member("g")
+        self.refuse(1, "t", api="Fetch")
+        stranger = {"member_id": "stranger", "generation_id": 1}
+        self.assertEqual(
+            (self.commit(1), self.heartbeat(stranger), self.events()), (NONE, errors.UNKNOWN_MEMBER_ID, [])
+        )
+        self.assertEqual(self.missed()[-1], "the broker received 0 Fetch requests for topic t")
 
     def test_a_later_commit_is_no_retry(self):
         """If this failed, a late commit would set back the offset of a correct application."""

@@ -87,6 +87,18 @@ class Outcomes:
             self.by_name[name] = report.outcome
 
 
+class RerunsAndTimeout:
+    """Stands for pytest-rerunfailures with one rerun, and for pytest-timeout with 40 s."""
+
+    __name__ = "rerunfailures"
+
+    def pytest_configure(self, config):
+        config.option.reruns = 1
+
+    def pytest_itemcollected(self, item):
+        assert item.ihook.pytest_timeout_set_timer(item=item, settings=SimpleNamespace(timeout=40)) == [True]
+
+
 class PluginTests(SynchronousTestCase):
     def setUp(self):
         self.enterContext(patch.dict(os.environ, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", NEBULA_TEST_BROKERS=""))
@@ -98,14 +110,14 @@ class PluginTests(SynchronousTestCase):
         self.patch(pytest_runs, "limit_exit", Mock())
         self.plugin = import_module("nebula.testing.pytest_plugin")
 
-    def run_samples(self, prefix, status, *options):
+    def run_samples(self, prefix, status, *options, plugins=()):
         """Check the exit status, and the outcome that each sample has in its name. Return the output."""
         arguments = [str(SAMPLES), f"-opython_functions={prefix}_", f"--confcutdir={SAMPLES.parent}", "-c", os.devnull]
         arguments += [f"--rootdir={SAMPLES.parent}", "--assert=plain", "--tb=native", "--color=no", "-q"]
         arguments += [f"-pno:{name}" for name in UNUSED_PLUGINS]
         outcomes, output = Outcomes(), StringIO()
         with redirect_stdout(output), redirect_stderr(output):
-            found = pytest.main([*arguments, *options], [self.plugin, outcomes])
+            found = pytest.main([*arguments, *options], [self.plugin, outcomes, *plugins])
         self.assertEqual(found, status, output.getvalue())
         self.assertEqual(outcomes.by_name, {name: name.split("_")[1] for name in outcomes.by_name})
         self.assertEqual((runs.RUNNING_BROKERS, FaultRun.current), ([], None))
@@ -129,9 +141,16 @@ class PluginTests(SynchronousTestCase):
     def test_a_session_without_faults_fails(self):
         """If this failed, CI would pass although no fault was tested, or fail although some were."""
         self.assertIn("2 faults injected in 2 runs", self.run_samples("correct", ExitCode.OK, "--nebula-faults=2"))
-        self.assertIn("none applied", self.run_samples("idle", ExitCode.TESTS_FAILED, "--nebula-faults=1"))
+        printed = self.run_samples("idle", ExitCode.TESTS_FAILED, "--nebula-faults=1")
+        self.assertRegex(printed, "(?s)no fault applied to its requests.*none applied to a passing test")
+        self.run_samples("missing", ExitCode.NO_TESTS_COLLECTED, "--nebula-faults=1")
         self.run_samples("idle", ExitCode.OK, "--nebula-faults=1", "--collect-only")
         pytest_runs.limit_exit.assert_not_called()
+
+    def test_reruns_and_timeouts_of_other_plugins(self):
+        """If this failed, a test would lose its reruns or its time limit, or be repeated although it has no broker."""
+        printed = self.run_samples("plugins", ExitCode.OK, "--nebula-faults=1", plugins=[RerunsAndTimeout()])
+        self.assertIn("1 faults injected in 1 runs of 1 tests", printed)
 
     def test_replay(self):
         """If this failed, a replay would pass without its fault."""

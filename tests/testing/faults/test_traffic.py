@@ -42,7 +42,7 @@ class TrafficTests(InjectorCase):
         for letter in "aba":
             self.produce(letter)
         self.produce("b", acks=7)
-        self.produce("a", "u")
+        self.produce("a", "u", acks=0)
         for offset in (0, 1, 2):
             self.fetch(offset)
             self.fetch(topic="u")
@@ -61,3 +61,4 @@ class TrafficTests(InjectorCase):
             "a member left group g",
         ]
         self.assertEqual([each.text for each in self.traffic.effects], expected)
+        self.assertEqual({each.topics for each in self.traffic.requests if each.target.name == "g"}, {frozenset("t")})

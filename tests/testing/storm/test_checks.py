@@ -6,7 +6,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
-from unittest.mock import Mock, patch
+from unittest.mock import MagicMock, Mock, patch
 
 from nebula.errors.client import TimedOut, TransactionAborted
 from nebula.model import TopicPartition
@@ -208,6 +208,23 @@ class DiagnosisTests(WorldCase):
             self.assertEqual(self.diagnose(verdict, self.NAMED, works=bool), {"no progress", "false health"})
         once = iter([True])
         self.assertEqual(self.diagnose(self.NAMED, works=lambda: next(once, False)), {"no progress"})
+
+    def test_progress_is_a_write_a_read_and_a_commit(self):
+        """If this failed, the probe would report progress although a part of its round has failed."""
+        for change in (
+            {},
+            {"publish_later.side_effect": TimedOut},
+            {"consume.return_value": nullcontext(Mock(poll=Mock(return_value=[])))},
+            {"reset_group.side_effect": TimedOut},
+        ):
+            self.new_world()
+            client, checks = MagicMock(**change), Diagnosis(self.world, "delay", ["n1"], Symptoms())
+            self.patch(diagnosis, "NebulaClient", Mock(at=Mock(return_value=client)))
+            probe = checks._probe
+            probe.start, probe.join, probe.stop = probe.run, Mock(), Mock(is_set=Mock(side_effect=[False, True]))
+            with checks:
+                self.assertEqual(rules(self.world.violations), ["no progress"] * len(change))
+            self.assertTrue(client.close.called and probe.stop.set.called)
 
     def test_a_node_that_is_called_safe_is_killed(self):
         """If this failed, a wrong "safe to stop" would go unnoticed."""

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from functools import cache
+from importlib.util import find_spec
+from unittest.mock import patch
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.storm.__main__ import read
@@ -49,6 +53,9 @@ class OrderTests(SynchronousTestCase):
 
 class PlanTests(SynchronousTestCase):
     """Plans of many seeds."""
+
+    def setUp(self) -> None:
+        self.enterContext(patch("nebula.testing.storm.plan.find_spec", cache(find_spec)))  # most of a plan's cost
 
     def test_each_fault_has_its_turn(self) -> None:
         """If this failed, some kind of fault would never be played, or one that this machine has no rights for."""

@@ -6,9 +6,10 @@ import signal
 from collections import Counter
 from contextlib import nullcontext, redirect_stdout
 from io import StringIO
+from itertools import cycle
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import MagicMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -17,7 +18,7 @@ from nebula.records.record import build_batch
 from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ClusterFailed
 from nebula.testing.storm import __main__ as command
-from nebula.testing.storm import machines, nodes, playing, series, shelter, storm, world
+from nebula.testing.storm import faults, machines, nodes, playing, series, shelter, storm, world
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
 from nebula.testing.storm.producers import Kind
@@ -50,7 +51,7 @@ class OutcomeTests(WorldCase):
             (storm, "Timeline", self.world.timeline),
             (storm, "Writing", self.writer),
             (storm, "Reading", self.reader),
-            (storm, "StormQueue", self.program),
+            *((storm, name, self.program) for name in ("StormQueue", "StormLedger", "NewQueues", "StormCopies")),
             (storm, "Thread", Mock()),
             (storm, "WireClient", connection),
             (world, "WireClient", connection),
@@ -59,7 +60,8 @@ class OutcomeTests(WorldCase):
         ):
             self.patch(module, name, lambda *_arguments, result=result, **_options: result)
         self.patch(storm, "NebulaClient", Mock())
-        self.patch(storm, "finished", lambda creation: creation.close())
+        for name in ("create", "create_kept"):
+            self.patch(storm, name, AsyncMock())
         self.topic = self.add_topic()
 
     def store(self, _topic, _key, value, partition):
@@ -71,13 +73,17 @@ class OutcomeTests(WorldCase):
             return {"error_code": self.fetch_errors.pop(0), "records": None, "log_start_offset": 1}
         return {"error_code": errors.NONE, "records": build_batch([(b"last", each, (), 0) for each in self.values])}
 
-    def play(self, **plan):
-        return storm.Storm(Plan(producers=("nebula",), readers=1, transactors=(), **plan), self.cluster, print).run()
+    def play(self, **settings):
+        plan = Plan(**{"producers": ("nebula",), "readers": 1, "transactors": ()} | settings)
+        return storm.Storm(plan, self.cluster, print).run()
 
     def test_a_healthy_cluster(self):
         """If this failed, a good storm would fail, or pass without having checked a record."""
         outcome = self.play()
         self.assertEqual((outcome.violations, outcome.written, outcome.read, outcome.checked), ([], 3, 2, 1))
+        for thread in (self.writer, self.reader, self.watch):
+            self.assertEqual([call[0] for call in thread.method_calls][:2], ["start", "stop.set"])
+        self.writer.join.assert_called_once()
 
     def test_all_findings_are_reported(self):
         """If this failed, a storm would pass although one of its checks has found a violation."""
@@ -106,6 +112,27 @@ class OutcomeTests(WorldCase):
         self.cluster.logs["n2"] = "NEB-1301\nNEB-1320"
         outcome = self.play(faults=("cut",))
         self.assertEqual((rules(outcome.violations), outcome.given_up), (["never answered", "reader hangs", "log"], 2))
+
+    def test_the_plan_is_carried_out(self):
+        """If this failed, a storm would pass without its faults or programs, or hide an error of one."""
+
+        def inline(target, args, **_options):
+            return Mock(start=lambda: target(*args))
+
+        three_rounds = Mock(wait=Mock(side_effect=cycle([False, False, False, True])))
+        self.patch(storm, "Thread", inline)
+        self.patch(storm, "Event", lambda: three_rounds)
+        self.patch(storm, "OPERATIONS", {AsyncMock(side_effect=[None, KeyError, None]): 1})
+        self.patch(faults, "play", Mock(side_effect=[True, False, KeyError]))
+        self.patch(faults, "play_store_fault", Mock())
+        self.cluster.old.add("n2")
+        outcome = self.play(faults=["kill"], store_faults=["kill-store"], breakers=1, operators=1, transactors=["a"])
+        self.assertEqual(rules(outcome.violations), ["operation failed"] * 2)
+        self.assertEqual((outcome.faults, faults.play_store_fault.call_count), ({"kill": 1, "kill-store": 3}, 3))
+        self.assertEqual((self.program.begin.call_count, self.cluster.spawned), (2, ["n2"]))
+        self.assertIn("the onlooker", {view.observer for view in self.topic.recorded.evidence(0).views})
+        storm.create_kept.assert_awaited_once()
+        three_rounds.set.assert_called_once()
 
     def test_a_node_that_does_not_recover(self):
         """If this failed, a storm would pass with a node that never catches up."""
@@ -161,6 +188,7 @@ class WriterTests(WorldCase):
         producer = Mock(send=lambda _topic, sent: rows.extend(sent), serve=lambda _seconds: writing.stop.set())
         self.patch(storm, "PRODUCERS", {"kind": Kind(lambda *_arguments: producer, True, "")})
         writing.run()
+        producer.close.assert_called_once()
         reports = (report for _key, _value, report in rows)
         for result in ((0, 0, ""), (0, -1, ""), (-1, -1, "_UNKNOWN_TOPIC")):
             next(reports)(*result)
