@@ -1,6 +1,8 @@
 """Copying records: their offsets, the log start, losses, divergence, and what the status says of each."""
 
-from twisted.internet.defer import Deferred, fail
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred, ensureDeferred, fail, succeed
 
 from nebula.broker.mirrors.service import LOSS_SHOWN_MS
 from nebula.broker.mirrors.tail_comparison import read_committed
@@ -8,6 +10,7 @@ from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirro
 from nebula.errors.client import ConnectionLost
 from nebula.model import NotLeading
 from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL
+from nebula.records.compaction import WIDEST
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore
@@ -132,6 +135,33 @@ class CopyTests(ManualMirrorCase):
         self.run_for(3)
         self.assertEqual((self.records(), self.partition()["state"]), (COPIED, "failing"))
 
+    def test_a_gap_wider_than_one_filler(self):
+        """If this failed, a source whose log starts beyond two billion could not be mirrored."""
+        self.log.truncate(0)
+        self.log.start = self.log.end = WIDEST + 5
+        self.log.aborted = None  # as Kafka sends it
+        self.log.publish("a=1")
+        self.follow()
+        self.assertEqual(self.records(), {WIDEST + 5: "a=1"})
+
+    def test_copying_waits_for_the_last_batch(self):
+        """If this failed, records would be appended unchecked while the last batch is downloaded from the tier."""
+        self.follow()
+        self.restart()
+        read, download = self.replica().await_batches, Deferred()
+        slow = self.patch(
+            type(self.replica()),
+            "await_batches",
+            lambda _replica, *asked: download.addCallback(lambda _none: ensureDeferred(read(*asked))),
+        )
+        self.log.publish("d=4")
+        self.run_for(2)
+        self.assertEqual((self.partition()["state"], self.partition()["end"]), ("checking", 3))
+        slow.restore()
+        download.callback(None)
+        self.run_for(1)
+        self.assertEqual(self.records()[3], "d=4")
+
 
 class LagTests(ManualMirrorCase):
     def lag(self):
@@ -191,6 +221,14 @@ class LagTests(ManualMirrorCase):
         self.follow()
         self.assertEqual(self.partition()["reason"], "the partition has no leader at the source")
         self.assert_obstacles(r"without a leader at the source: orders-0 \[failing\]")
+
+    def test_a_partition_that_is_up_to_date(self):
+        """If this failed, an idle partition, which a fetch session leaves out, would seem to fall behind."""
+        self.follow()
+        self.assertEqual(self.status()["lag_seconds"], 0)
+        self.patch(SourceCore, "call", lambda *_request: succeed(SimpleNamespace(body={"responses": [], "topics": []})))
+        self.node.step_on(20)
+        self.assertEqual((self.lag(), self.status()["lag_seconds"]), ((True, 0, 0), 0))
 
 
 class LossTests(ManualMirrorCase):

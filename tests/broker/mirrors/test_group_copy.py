@@ -291,6 +291,12 @@ class OffsetTests(GroupCase):
         self.next_round()
         self.assertEqual(self.offset(), 1)
 
+    def test_below_level_6_older_offsets_are_replaced(self):
+        """If this failed, a group of an adopted topic would stay ahead of the source."""
+        self.state.level = FIFTH
+        self.follow_after_a_commit("a third cluster")
+        self.assertEqual(self.offset(), 2)
+
 
 class QueueTests(GroupCase):
     def set_at_source(self, start, *spans, state="Empty"):

@@ -1,5 +1,7 @@
 """The commands of `nebula mirror`: when a mirror is created, promoted, verified, fenced and deleted."""
 
+from unittest import mock
+
 from twisted.internet.defer import Deferred, ensureDeferred, succeed
 
 from nebula.broker.control.controller import OLDER_NODES
@@ -75,6 +77,15 @@ class CreationTests(ManualMirrorCase):
         self.log.publish("d=4")
         self.run_for(2)
         self.assertEqual((self.source.open_clients, len(self.records())), (0, 3))
+
+    def test_only_the_controllers_leader_runs_rounds(self):
+        """If this failed, several nodes would copy topics and offsets, and an older copy could come last."""
+        self.follow()
+        self.source.failures["refresh"] = ConnectionLost("reset")
+        with mock.patch.object(type(self.replica()), "leads", False):
+            self.node.clock.pump([5, 0.5])
+            self.assert_obstacles("has not been examined")
+        self.assertEqual(self.status()["error"], "")
 
 
 class PromotionTests(ManualMirrorCase):

@@ -50,6 +50,13 @@ class SelectionTests(TopicCase):
         self.follow(topics="orders", readopt=True)
         self.assertEqual((self.mirrored(), self.configs("bills")), ({"orders"}, {PROMOTED: "the-source"}))
 
+    def test_no_note_without_a_reason(self):
+        """If this failed, the status would warn of schemas or leftovers that do not exist, or miss a leftover."""
+        self.node.create("own")
+        self.node.create("old", **{FENCED: "true"})
+        self.follow(topics="o.*")
+        self.assertRegex(self.notes(), r"\Atopics exist only here.*: old\nno group is copied.*\Z")
+
 
 class ConfigTests(TopicCase):
     def test_configs_follow_the_source(self):

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.node_status import constant_facts
+from nebula.broker.monitoring.observer import MAX_ROWS, Observer
 from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, percentile_ms, sum_traffic
 from nebula.broker.settings import load_settings
 
@@ -48,3 +49,13 @@ class FigureTests(SynchronousTestCase):
         given = {"advertise": "a:1 b:2", "peers": "n2:c:3", "lanes": "false"}
         facts = constant_facts(load_settings({"node": "n1", **given}, {}), [])
         self.assertEqual((facts["settings"], facts["all"].keys() & given), (given, {"lanes"}))
+
+    def test_samples_and_listeners_are_bounded(self):
+        """If this failed, clients could make a scrape arbitrarily long, or a closed stream would still get events."""
+        observer, events = Observer("n1", None, None, lambda: [lambda: [("a", (), 1)] * (MAX_ROWS + 1)]), []
+        self.assertEqual(len([*observer.samples()]), MAX_ROWS)
+        stop = observer.listen(events.append)
+        for what in ("alive", "dead"):
+            observer.gossiped("n2", what)
+            stop()
+        self.assertEqual([each["type"] for each in events], ["alive"])

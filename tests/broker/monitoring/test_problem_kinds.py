@@ -19,7 +19,7 @@ from nebula.broker.process.turns import Pace
 from nebula.broker.services.problems import health_problem
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
-from nebula.model import TopicPartition
+from nebula.model import Position, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.authorities import sign
@@ -250,3 +250,16 @@ class NodeReportTests(SynchronousTestCase):
         del groups["a"]
         clock.advance(FRESH_S)
         self.assertEqual(poll(), ("bc", True, 0))
+
+    def test_a_dormant_replica_that_has_changed(self):
+        """If this failed, an idle partition would keep its former leader or its lag in the reports."""
+        replica, clock = Mock(group=1, term=1, dormant=True, end=Position(1, 5)), Clock()
+        replica.members.voters, lags, follower = (), {}, Mock(node="n2")
+        replica.members.lags = lags.copy
+        reporter = NodeReporter(
+            Mock(groups={1: replica}), clock, None, EventLog("n1"), {}, dict, lambda _pace: succeed({}), Mock()
+        )
+        for replica.term, lags[follower] in ((1, 1), (2, 1), (2, 0)):
+            clock.advance(FRESH_S)
+            (row,) = self.successResultOf(reporter.account("", 0, 0, 0, 0))["replicas"][1]
+            self.assertEqual((row.term, row.matches), (replica.term, (("n2", 5 - lags[follower]),)))
