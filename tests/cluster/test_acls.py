@@ -86,6 +86,7 @@ class DecisionTests(SynchronousTestCase):
         )
         self.assertEqual(decide_access(acls, (), ALICE, READ, TOPIC, "payments"), (False, None))
 
+    @in_tier("gate")
     @given(st.lists(RULES, max_size=12), st.lists(RULES, max_size=4), RULES)
     def test_the_index_decides_as_a_loop_does(self, rules: list[Rule], gone: list[Rule], ask: Rule) -> None:
         """Broken: a rule is overlooked, perhaps after another one was removed (CVE-2024-27309)."""

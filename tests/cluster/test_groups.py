@@ -17,6 +17,7 @@ from nebula.wire import errors
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import code, codes, refusal
 from tests.support.strategies import CHARACTERS
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -291,6 +292,7 @@ class StaticTests(Story):
 class FormatTests(SynchronousTestCase):
     """What the log holds."""
 
+    @in_tier("gate")
     @given(st.text(CHARACTERS, max_size=20), st.text(CHARACTERS, max_size=20), st.integers(0, 2**31 - 1))
     def test_keys(self, group: str, topic: str, partition: int) -> None:
         """Broken: offsets are lost at the next coordinator."""

@@ -21,6 +21,7 @@ from nebula.cluster.commands import (
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import PartitionPlacement
 from nebula.model import Voter
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -108,6 +109,7 @@ class StateTests(SynchronousTestCase):
         self.apply(DeleteTopic("t"))
         self.assertEqual(self.state.topics.by_group, {})
 
+    @in_tier("gate")
     @given(st.lists(st.one_of(places, st.none(), st.just(True)), max_size=12))
     def test_nobody_is_forgotten(self, wishes: list[tuple[str, ...] | bool | None]) -> None:
         """If this failed, some node would hold files of a replica for ever, or drop those it still needs.

@@ -64,6 +64,7 @@ class RackTests(SynchronousTestCase):
         self.assertEqual(spread_over_racks(known | moves, NODES, RACKS), {})
         self.assertEqual(spread_over_racks({("t", 0): known["t", 0]}, NODES[:3], RACKS), {}, "there is only one rack")
 
+    @in_tier("gate")
     @given(PAIRS, st.lists(st.lists(st.sampled_from(NODES), min_size=1, max_size=4, unique=True), max_size=5))
     def test_once_is_enough(self, racks: dict[str, str], rows: list[list[str]]) -> None:
         """If this failed, the command would have to be typed again and again, or never come to an end."""

@@ -285,3 +285,31 @@ class NodeTests(StateTestCase):
         self.assertEqual([*map(self.state.changes_members_in_markers, (1, 2, 3))], [False, True, False])
         self.state.level = levels.MEMBERS_IN_MARKERS - 1
         self.assertFalse(self.state.changes_members_in_markers(2))
+
+
+class AclMatchTests(StateTestCase):
+    def test_each_field_of_an_acl_decides_whether_it_applies(self):
+        """If this failed, an ACL would allow or deny for another user, address or resource."""
+        matching = [
+            {},
+            {"principal": "User:*"},
+            {"host": "h"},
+            {"name": "*"},
+            {"operation": Operation.ALL},
+            {"name": "a", "pattern": Pattern.PREFIXED},
+        ]
+        other = [
+            {"principal": "User:v"},
+            {"host": "i"},
+            {"name": "a"},
+            {"operation": Operation.READ},
+            {"resource": Resource.GROUP},
+            {"name": "*", "pattern": Pattern.PREFIXED},
+        ]
+        for fields in (*matching, *other):
+            for allow, more in ((True, ()), (False, (acl("ab"),))):
+                self.apply(RemoveRules((Filter(),)), AddRules((acl("ab", allow)._replace(**fields), *more)))
+                decision = self.state.access.acls.verdict(
+                    Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC, "ab"
+                )
+                self.assertEqual(decision.allowed, allow if fields in matching else not allow, fields)

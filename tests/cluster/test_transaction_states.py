@@ -312,6 +312,7 @@ FENCED = errors.PRODUCER_FENCED, errors.INVALID_PRODUCER_ID_MAPPING
 class AnyOrderTests(SynchronousTestCase):
     """Requests of three producers in any order."""
 
+    @in_tier("gate")
     @given(st.lists(st.tuples(STEPS, st.integers(0, 2)), max_size=40), st.sampled_from((0, LAST_EPOCH - 2, LAST_EPOCH)))
     def test_no_zombie(self, steps, epoch) -> None:
         """If this failed, a fenced producer could end a transaction, or a decision could change."""

@@ -14,6 +14,7 @@ from nebula.model import InvalidBatch
 from nebula.records.batch import HORIZON, LOG_APPEND_TIME, Header, crc_ok, read_header
 from nebula.records.record import build_batch
 from tests.support.shared_clusters import spoiled
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -107,6 +108,7 @@ class RefusalTests(SynchronousTestCase):
         self.patch(validation, "NAMED", 3)
         self.assertEqual(self.refused(batch(*[(None, 0)] * 9), cleanup_policy="compact")[1], [0, 1, 2])
 
+    @in_tier("gate")
     @given(st.binary(max_size=80), st.integers(-1, 99), st.integers(0, 4))
     def test_records_that_are_none(self, junk: bytes, count: int, codec: int) -> None:
         """If this failed, hostile bytes would raise what nobody catches, and close the connection with a traceback."""

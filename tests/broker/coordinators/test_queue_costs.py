@@ -18,6 +18,7 @@ from nebula.cluster.shares import ShareRefused
 from nebula.cluster.shares.records import ShareKey, ShareState
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -88,6 +89,7 @@ class WakeTests(QueueTestCase):
         self.assertEqual(self.counts, {"led_partition": 1, "write": 1})
         self.assertFalse(any(each.called for each in waiting[1:]))
 
+    @in_tier("gate")
     def test_many_jobs_at_once(self) -> None:
         """If this failed, jobs would lie in the partition while members wait."""
         jobs = [str(number) for number in range(4 * ATTEMPTS_AT_ONCE)]

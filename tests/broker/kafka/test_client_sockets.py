@@ -307,6 +307,7 @@ class ClientSocketsTests(SocketCase):
         for client in clients[1:]:
             self.assertEqual((client.answers(), client.codes), (client.asked, [errors.NOT_LEADER_OR_FOLLOWER]))
 
+    @in_tier("gate")
     def test_a_client_that_does_not_read(self) -> None:
         """If this failed, the end of an answer that a socket did not take would get lost,
         or be overtaken by the next one."""

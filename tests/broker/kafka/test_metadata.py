@@ -52,6 +52,7 @@ class MetadataTests(SynchronousTestCase):
         raw = b"".join(map(bytes, wire.encode_response(Api.Metadata, version, 1, self.successResultOf(outcome))))
         return wire.decode_response(Api.Metadata, version, memoryview(raw)[4:])[1]
 
+    @in_tier("gate")
     def test_all(self) -> None:
         """Broken: a client of a large cluster misses topics, or stops the node while it is told of them."""
         for version, everything in ((0, []), (1, None), (9, None), (13, None)):

@@ -14,6 +14,7 @@ from nebula.cluster.shares.records import ShareState
 from nebula.levels import FOURTH, THIRD
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -88,6 +89,7 @@ class DeadlyRecordTests(QueueTestCase):
             self.acknowledge("m", 1, (0, 0, [RELEASE]))
         self.assertEqual(self.got(self.fetch("m", 0)), [("0", 4), ("1", 1), ("2", 1), ("3", 1)])
 
+    @in_tier("gate")
     def test_only_the_deadly_one_is_given_up(self) -> None:
         """If this failed, a record would be given up because of another one:
         in its batch, or in another batch or partition."""

@@ -20,6 +20,7 @@ from nebula.wire import errors
 from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -211,6 +212,7 @@ class CallTests(Base):
 class RegisterTests(SynchronousTestCase):
     """As the cluster's state keeps them."""
 
+    @in_tier("gate")
     def test_limits_and_snapshots(self) -> None:
         """Broken: one user fills the memory of all nodes, or a restart forgets tokens or brings back those
         that were ended."""
