@@ -25,6 +25,7 @@ from tests.cli.running import Ran, nebula
 from tests.support.s3_server import shared_server
 
 TIER = "full"
+ALSO_TESTS = ("buckets",)
 
 
 class BucketCase(SynchronousTestCase):

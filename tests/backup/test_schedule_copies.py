@@ -21,6 +21,7 @@ from tests.broker.schedules.test_schedules import SCHEDULES, folder, status
 from tests.cli.running import nebula
 
 TIER = "full"
+ALSO_TESTS = ("broker/mirrors", "broker/schedules")
 
 
 class RestoreTests(RestoreCase):

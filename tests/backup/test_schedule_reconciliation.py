@@ -22,6 +22,7 @@ from tests.cli.running import nebula
 from tests.support.tiers import in_tier
 
 TIER = "quick"
+ALSO_TESTS = ("broker/schedules",)
 
 FIRST, SECOND, OWN = TopicPartition("jobs", 0), TopicPartition("jobs", 1), TopicPartition(SCHEDULES, 0)
 ALL = ["before", "first", "pending", "second"]

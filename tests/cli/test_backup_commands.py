@@ -22,6 +22,7 @@ from tests.backup.test_tier_references import MemoryStore
 from tests.cli.fake_cluster import CommandCase, respond
 
 TIER = "quick"
+ALSO_TESTS = ("backup",)
 
 EMPTY = Catalog("2026-11-25T10-00-00Z", "cluster")
 

@@ -14,6 +14,7 @@ from nebula.wire.errors import INVALID_REQUEST
 from tests.cli.fake_cluster import UNKNOWN_REPORT, FakeClusterCase, in_turn, respond
 
 TIER = "quick"
+ALSO_TESTS = ("broker/mirrors",)
 
 REFUSAL = InvalidRequest("it is refused", kafka_code=INVALID_REQUEST)
 PROMOTED = {"state": "promoted", "partitions": [], "report": ["compared everything"]}

@@ -10,6 +10,7 @@ from nebula.errors.client import AuthenticationFailed, CertificateRefused, Conne
 from tests.cli.fake_cluster import ADDRESS, CommandCase, FakeClient, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
+ALSO_TESTS = ("broker/cluster_secret",)
 
 OLD = Secret(b"4-" + b"0123456789abcdef" * 4)
 

@@ -15,6 +15,7 @@ from nebula.testing import Broker
 from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
 
 TIER = "quick"
+ALSO_TESTS = ("tables",)
 
 
 class OutputTests(FakeClusterCase):

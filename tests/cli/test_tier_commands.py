@@ -7,6 +7,7 @@ from nebula.levels import TIER_GRACE
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond
 
 TIER = "quick"
+ALSO_TESTS = ("broker/tiers",)
 
 URL = "s3://bucket/a"
 

@@ -28,6 +28,7 @@ from tests.cluster.test_json_forms import RULE
 from tests.cluster.test_levels import NODE, state_of
 
 TIER = "quick"
+ALSO_TESTS = ("broker/mirrors",)
 
 CREATE = SetMirror("old", "id", ".*", ".*", True, 1)
 TOPIC = CreateTopic("t", "a" * 32, ((0, ("n1",)),), {MIRROR: "old/bb"})

@@ -16,6 +16,7 @@ from nebula.records.tier_objects import ObjectName
 from tests.support.tiers import in_tier
 
 TIER = "quick"
+ALSO_TESTS = ("broker/tiers",)
 
 ON = {"remote.storage.enable": "true"}
 

@@ -12,6 +12,7 @@ from nebula.records.record import build_batch, read_records
 from nebula.records.tier_objects import ObjectName, ObjectWriter, TierObject, contiguous, outermost_objects
 
 TIER = "quick"
+ALSO_TESTS = ("broker/tiers",)
 
 
 def batches(rng, count, offset=100):

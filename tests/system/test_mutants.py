@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import time
+
 from twisted.trial.unittest import SynchronousTestCase
 
+from tests.support.mutants.catchers import InvalidCatch
 from tests.support.mutants.table import MUTANTS
 
 TIER = "gate"
@@ -17,6 +20,11 @@ class MutantTests(SynchronousTestCase):
         survivors = []
         for mutant in MUTANTS:
             for catcher in mutant.caught_by:
-                if not catcher.catch(mutant.alive):
-                    survivors.append(f"{mutant.name}: {catcher}")
-        self.assertEqual(survivors, [])
+                began = time.process_time()
+                try:
+                    if not catcher.catch(mutant.alive):
+                        survivors.append(f"{mutant.name}: {catcher}")
+                except InvalidCatch as error:
+                    survivors.append(f"{mutant.name}: {error}")
+                print(f"{time.process_time() - began:5.1f} s  {mutant.name}: {catcher}")
+        self.assertFalse(survivors, "\n".join(survivors))

@@ -1,4 +1,4 @@
-"""The six rules of `handover.py`, for a group that n1 leads."""
+"""The six rules of `broker/fitness/handover.py`, for a group that n1 leads."""
 
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,4 +1,4 @@
-"""The four rules of `client_ports.py`, with probes that open no socket."""
+"""The four rules of `broker/fitness/client_ports.py`, with probes that open no socket."""
 
 from types import SimpleNamespace
 

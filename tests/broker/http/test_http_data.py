@@ -33,6 +33,7 @@ from tests.support.fuzzing.schemas import PROTOBUF
 from tests.support.shared_clusters import fresh, shared
 
 TIER = "full"
+ALSO_TESTS = ("schemas", "tables")
 
 READERS = {
     "arrow": lambda file: pa.ipc.open_stream(file).read_all(),

@@ -33,6 +33,7 @@ from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, shared
 
 TIER = "full"
+ALSO_TESTS = ("schemas",)
 
 
 def framed(number: int, payload: bytes) -> bytes:

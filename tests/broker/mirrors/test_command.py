@@ -32,6 +32,7 @@ from tests.broker.mirrors.pair import Pair
 from tests.cli.running import nebula
 
 TIER = "full"
+ALSO_TESTS = ("cli",)
 
 
 def publish(client: NebulaClient, topic: str, count: int, word: str = "v") -> None:

@@ -24,6 +24,7 @@ from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.world import BusyWorld
 
 TIER = "full"
+ALSO_TESTS = ("native",)
 
 
 def fast_path_of(member: Member) -> FastPath:

@@ -24,6 +24,7 @@ from tests.cli.running import nebula
 from tests.support.apis import Api
 
 TIER = "full"
+ALSO_TESTS = ("backup", "broker/mirrors")
 
 
 class ScheduleTopicTests(ScheduleTopicCase):

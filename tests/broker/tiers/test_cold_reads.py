@@ -208,7 +208,7 @@ class CheckTests(ColdCase):
         )
 
 
-class SkipTests(ColdCase):
+class LostObjectTests(ColdCase):
     def give_up(self, offset):
         self.order("tier-skip", f'["t", 0, {offset}]')
 

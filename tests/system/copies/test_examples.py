@@ -34,6 +34,7 @@ from tests.system.copies.mirror_machines import Failovers, Switches
 from tests.system.copies.world import ARCHIVE, LOG, TABLE, TIERED, Killed, World, at_call, kill
 
 TIER = "full"
+ALSO_TESTS = ("backup", "broker/mirrors", "broker/tiers")
 
 OVERTAKE = [("update", TABLE), ("compact",)]
 

@@ -8,6 +8,7 @@ from tests.system.copies.mirror_machines import HISTORIES, LASTING_CHANGES, Fail
 from tests.system.copies.world import COMPACTION_CHANGES, TABLE
 
 TIER = "full"
+ALSO_TESTS = ("backup", "broker/mirrors")
 
 
 class BackupTests(test_examples.MachineCase):

@@ -15,6 +15,7 @@ from nebula.records.record import Record
 from tests.schemas.test_api import ManualRegistry
 
 TIER = "full"
+ALSO_TESTS = ("backup", "schemas")
 
 SUBJECTS = ["a", "b", "c", ":.x:a", ":.x:c"]
 KINDS = ["register", "reuse", "refer", "delete", "purge", "configure", "unset", "alias"]

@@ -15,6 +15,7 @@ from tests.system.copies.rescue_machine import MAY_REPEAT, OlderCopies, Rescues
 from tests.system.copies.world import LOG, TABLE
 
 TIER = "full"
+ALSO_TESTS = ("backup",)
 
 
 class RescueTests(test_examples.MachineCase):

@@ -17,6 +17,7 @@ from tests.system.interop.cases.base import Answers, Case
 from tests.system.interop.kafka_broker import KafkaBroker
 
 TIER = "full"
+ALSO_TESTS = ("broker/kafka",)
 
 DIFFERS = {
     "throttle_time_ms", "cluster_id", "topic_id", "host", "port", "error_message", "leader_epoch", "controller_id",

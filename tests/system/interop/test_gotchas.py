@@ -24,6 +24,7 @@ from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, produce_body, shared, spoiled
 
 TIER = "full"
+ALSO_TESTS = ("broker/kafka",)
 
 TABLE = Path(__file__).with_name("gotchas.md")
 NO_ID = bytes(16)

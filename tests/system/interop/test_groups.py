@@ -20,6 +20,7 @@ from tests.support.tools import run
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+ALSO_TESTS = ("broker/coordinators",)
 
 
 def produce(cluster: ProcessCluster, topic: str, number: int) -> None:

@@ -28,6 +28,7 @@ from tests.system.interop.go_program import program
 from tests.system.interop.test_kafkajs import packages
 
 TIER = "full"
+ALSO_TESTS = ("broker/kafka/auth",)
 
 PASSWORDS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
 BEARER, CERTIFICATE = "OAUTHBEARER", "certificate"

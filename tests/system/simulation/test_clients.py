@@ -8,6 +8,7 @@ from tests.support.simulator.partition.observed import ObservedWorld
 from tests.support.simulator.partition.world import World
 
 TIER = "full"
+ALSO_TESTS = ("broker/replicas", "raft")
 
 PRODUCER_SEEDS = 40
 CLIENT_SEEDS = 60

@@ -8,6 +8,7 @@ from tests.support.simulator.kinds import WORLDS
 from tests.support.simulator.partition.world import World
 
 TIER = "full"
+ALSO_TESTS = ("broker/disk", "storage")
 
 SEEDS = 60
 ROT_SEEDS = range(60, 90)

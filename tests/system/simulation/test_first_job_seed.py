@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.cluster.jobs import JobWorld, RunWorker
 
 TIER = "gate"
+ALSO_TESTS = ("client",)
 
 
 class JobTests(SynchronousTestCase):

@@ -24,6 +24,7 @@ from tests.support.simulator.cluster.jobs import (
 from tests.support.simulator.cluster.users import User
 
 TIER = "full"
+ALSO_TESTS = ("broker/coordinators", "celery", "client")
 
 SEEDS = 3
 MAILS, REPORTS = QUEUES

@@ -16,6 +16,7 @@ from tests.support.simulator.partition.world import World
 from tests.support.tiers import in_tier
 
 TIER = "gate"
+ALSO_TESTS = ("broker/replicas", "raft", "storage")
 
 
 class SeedTests(SynchronousTestCase):

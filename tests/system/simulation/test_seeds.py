@@ -7,8 +7,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.simulator.kinds import STEADY
 from tests.support.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.support.simulator.partition.world import World
+from tests.support.tiers import in_tier
 
 TIER = "full"
+ALSO_TESTS = ("broker/replicas", "raft", "storage")
 
 SEEDS, TURMOIL_SEEDS = range(60, 210), range(60, 100)
 """`test_clients` has the seeds before them, with the same checks and more.
@@ -33,7 +35,13 @@ class SeedTests(SynchronousTestCase):
 
     def test_turmoil_holds(self) -> None:
         """If this failed, contested elections with deaths in their worst moments give two leaders or lose a commit."""
-        for seed in (*TURMOIL_SEEDS, *REGRESSIONS):
+        for seed in TURMOIL_SEEDS:
+            World(seed, seconds=4.0, turmoil=True).run()
+
+    @in_tier("gate")
+    def test_regression_seeds_hold(self) -> None:
+        """If this failed, a bug that a seed once found would be back."""
+        for seed in REGRESSIONS:
             World(seed, seconds=4.0, turmoil=True).run()
 
     def test_steady_groups_hold(self) -> None:
@@ -43,6 +51,7 @@ class SeedTests(SynchronousTestCase):
             for seed in range(STEADY_SEEDS):
                 make(seed).run()
 
+    @in_tier("gate")
     def test_plots_hold(self) -> None:
         """If this failed, a vote would be forgotten by a crash,
         or an entry of an older term be committed too early (figure 8)."""
@@ -50,6 +59,7 @@ class SeedTests(SynchronousTestCase):
             FigureEight(seed).run()
             ForgottenVote(seed).run()
 
+    @in_tier("gate")
     def test_same_seed_same_trace(self) -> None:
         """If this failed, a failing seed could not be replayed."""
         self.assertEqual(World(7, seconds=8.0).run(), World(7, seconds=8.0).run())

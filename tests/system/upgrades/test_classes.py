@@ -22,6 +22,7 @@ from tests.support import ROOT
 from tests.system.upgrades.releases import RELEASES, Release
 
 TIER = "full"
+ALSO_TESTS = ("client",)
 
 SEEDS = os.environ.get("NEBULA_CLASS_SEEDS", "0-999").split("-")
 EARLIER_RELEASES = [release for release in RELEASES[:-1] if release.level >= FIFTH]

@@ -20,6 +20,7 @@ from tests.support.tiers import in_tier
 from tests.system.upgrades.releases import RELEASES, Release
 
 TIER = "full"
+ALSO_TESTS = ("client",)
 
 SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assigned|test_group|transactor) ", re.M)
 FAILING = {

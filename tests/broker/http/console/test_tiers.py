@@ -12,6 +12,7 @@ from tests.broker.http.responses import unlike
 from tests.support.simulator.cluster.tiers import TIERED, TieredScene
 
 TIER = "gate"
+ALSO_TESTS = ("broker/mirrors", "broker/tiers")
 
 
 def get(scene: TieredScene, path: str) -> Any:

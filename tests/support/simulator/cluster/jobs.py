@@ -182,7 +182,7 @@ class CeleryWorker(JobWorker):
 
     @property
     def settings(self) -> dict[str, Any]:
-        from nebula.celery.namespace import FETCH_MAX_WAIT_S  # the quick suite runs without Celery
+        from nebula.celery.namespace import FETCH_MAX_WAIT_S  # the other worlds need not import Celery
 
         return {"fetch_max_wait": FETCH_MAX_WAIT_S}
 

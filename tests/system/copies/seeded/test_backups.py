@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.copies.machines import Backups, Targets, run_examples
 
 TIER = "full"
+ALSO_TESTS = ("backup",)
 
 
 class BackupTests(SynchronousTestCase):

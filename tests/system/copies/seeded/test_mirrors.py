@@ -8,6 +8,7 @@ from tests.system.copies.machines import run_examples
 from tests.system.copies.mirror_machines import Failovers, Switches
 
 TIER = "full"
+ALSO_TESTS = ("broker/mirrors",)
 
 
 class MirrorTests(SynchronousTestCase):

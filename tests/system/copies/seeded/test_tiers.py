@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.copies.machines import Migrations, TieredBackups, run_examples
 
 TIER = "full"
+ALSO_TESTS = ("backup", "broker/mirrors", "broker/tiers")
 
 
 class TierTests(SynchronousTestCase):

@@ -13,6 +13,7 @@ from tests.broker.mirrors.pair import Pair
 from tests.support.s3_server import S3Server
 
 TIER = "full"
+ALSO_TESTS = ("broker/mirrors", "broker/tiers")
 NEEDS = ("chromium",)
 
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "2048"}
