@@ -1,13 +1,12 @@
 """Every mutant is caught: see `tests.support.mutants`."""
 
-from __future__ import annotations
-
 import time
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.mutants.catchers import InvalidCatch
 from tests.support.mutants.table import MUTANTS
+from tests.support.tiers import in_tier
 
 TIER = "gate"
 
@@ -15,16 +14,23 @@ TIER = "gate"
 class MutantTests(SynchronousTestCase):
     """The tests and the simulated worlds see what they are there to see."""
 
-    def test_each_is_caught(self) -> None:
-        """If this failed, somebody could break a rule of the product by mistake, and nothing would notice."""
+    def assert_caught(self, pairs):
         survivors = []
-        for mutant in MUTANTS:
-            for catcher in mutant.caught_by:
-                began = time.process_time()
-                try:
-                    if not catcher.catch(mutant.alive):
-                        survivors.append(f"{mutant.name}: {catcher}")
-                except InvalidCatch as error:
-                    survivors.append(f"{mutant.name}: {error}")
-                print(f"{time.process_time() - began:5.1f} s  {mutant.name}: {catcher}")
+        for mutant, catcher in pairs:
+            began = time.process_time()
+            try:
+                if not catcher.catch(mutant.alive):
+                    survivors.append(f"{mutant.name}: {catcher}")
+            except InvalidCatch as error:
+                survivors.append(f"{mutant.name}: {error}")
+            print(f"{time.process_time() - began:5.1f} s  {mutant.name}: {catcher}")
         self.assertFalse(survivors, "\n".join(survivors))
+
+    def test_each_is_caught(self):
+        """If this failed, somebody could break a rule of the product by mistake, and nothing would notice."""
+        self.assert_caught((mutant, mutant.caught_by[0]) for mutant in MUTANTS)
+
+    @in_tier("full")
+    def test_each_further_catcher_notices_it(self):
+        """If this failed, a simulated world or a model would pass although a rule that it checks is broken."""
+        self.assert_caught((mutant, catcher) for mutant in MUTANTS for catcher in mutant.caught_by[1:])

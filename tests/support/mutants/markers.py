@@ -41,7 +41,8 @@ MEMBERS_IN_MARKERS = (
            (Test(f"{RAFT}.LogTests.test_start_record"), Model("markers of two voters"))),
     Mutant("a move takes offsets of a topic that is being restored",
            ReplicaMover._change, "self._in_marker(replica.group)", "False",
-           (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
+           (Test("broker.control.test_move_steps.MoveStepTests.test_the_next_step"),
+            Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
     Mutant("the survivor of two replicas takes an offset of a topic that is being restored",
            LoneReplicas._go_on, "(lost, in_marker)", "(lost)",
            (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"), TimedModel("a lost disk of two"))),
@@ -55,6 +56,7 @@ MEMBERS_IN_MARKERS = (
             TimedModel("healthy steady groups"))),
     Mutant("a change in a marker hides the last record from lag",
            ReplicaState.records_end, " and position not in outline.terms.rows", "",
-           (Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
+           (Test("broker.replicas.test_acknowledgement.LifeCycleTests.test_membership_changes_are_no_lag"),
+            Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
 )
 # fmt: on

@@ -73,7 +73,7 @@ class Mutant:
     old: str
     new: str
     caught_by: tuple[Catcher, ...]
-    """Each of these must notice it."""
+    """Each of these must notice it. The gate runs only the first, which should be the cheapest."""
 
     @property
     def where(self) -> str:

@@ -30,6 +30,10 @@ class TableTests(SynchronousTestCase):
         self.assertGreaterEqual(len(MUTANTS), 50)
         self.assertEqual([name for name, count in Counter(each.name for each in MUTANTS).items() if count > 1], [])
 
+    def test_each_catcher_exists(self) -> None:
+        """If this failed, a renamed test would be missed only by the full tier."""
+        self.assertEqual([str(each) for mutant in MUTANTS for each in mutant.caught_by if not each.cases()], [])
+
     def test_those_that_scenarios_name(self) -> None:
         """If this failed, the list of scenarios would say that a rule is tested by a mutant that there is not."""
         page = ROOT / "tests" / "scenarios.md"

@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.script import replay
 from tests.support import ROOT
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -42,6 +43,7 @@ class LearningTests(SynchronousTestCase):
         copy.write_text(f"{original}\ncrash n1\ntick 3\nstatus\n")
         self.assertRegex(replay(copy)[1], "n[23] leads term 2")
 
+    @in_tier("gate")
     def test_the_commands_print_the_lines_shown(self):
         """If this failed, a learner would type a command that no longer exists, or see something else."""
         self.assertEqual(len(blocks("console")), 4)
