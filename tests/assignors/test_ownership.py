@@ -11,7 +11,7 @@ from nebula.assignors.protocol import (
     encode_subscription,
     has_user_data,
 )
-from nebula.assignors.strategies import owners, uniform_assign
+from nebula.assignors.strategies import cooperative_assign, owners, uniform_assign
 from nebula.model import TopicPartition
 
 TIER = "quick"
@@ -56,3 +56,22 @@ class OwnershipTests(SynchronousTestCase):
         """If this failed, a group with its own assignor would be converted, and lose that assignor's data."""
         plain = encode_assignment(PARTITIONS)
         self.assertEqual(list(map(has_user_data, (plain, plain[:-4] + b"\0\0\0\1x", b""))), [False, True, False])
+
+    def test_three_claims_in_any_order(self):
+        """If this failed, a stale member would own a partition after a tie, or one without a generation would not."""
+        for generations in product((-1, 0, 1), repeat=3):
+            claims = dict(zip("abc", generations, strict=True))
+            members = {name: TopicSubscription(["t"], PARTITIONS[:1] * 2, each) for name, each in claims.items()}
+            newest = [name for name, each in claims.items() if each == max(generations)]
+            self.assertEqual(list(owners({"t": 1}, members).values()), newest if len(newest) == 1 else [])
+
+    def test_stale_claim_does_not_skip_the_revocation(self):
+        """If this failed, a member would get a partition that its present owner still reads."""
+        members = {"old": TopicSubscription(["t"], PARTITIONS, 1), "new": TopicSubscription(["t"], PARTITIONS, 2)}
+        self.assertEqual(cooperative_assign({"t": 5}, members), {"old": [], "new": PARTITIONS[:3]})
+
+    def test_uniform_drops_duplicate_and_deleted_partitions(self):
+        """If this failed, a partition would have two readers, or a member would keep one that does not exist."""
+        owned = [TopicPartition("deleted", 0), PARTITIONS[0], PARTITIONS[4]]
+        found = uniform_assign({"t": 4}, dict.fromkeys("ab", TopicSubscription(["t", "deleted"], owned)))
+        self.assertCountEqual(found["a"] + found["b"], PARTITIONS[:4])

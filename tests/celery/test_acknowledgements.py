@@ -150,6 +150,42 @@ class AcknowledgementTests(WorkerCase):
         self.assertIsNone(self.channel.basic_get("other"))
         self.assertApproximates(self.time.now - began, 10, 1)
 
+    def test_closing_leaves_the_groups_of_all_queues(self):
+        """If this failed, tasks of a second queue, or those of basic_get, would stay locked."""
+        self.consume("a")
+        for queue in "qab":
+            self.send(queue, queue)
+        self.drain()
+        self.channel.basic_get("b")
+        self.channel.close()
+        found = [(feed.acknowledgements, feed.has_left) for feed in self.client.feeds.values()]
+        self.assertEqual(found, [([(0, "return")], True)] * 3)
+
+    def test_basic_get_accepts_only_with_no_ack(self):
+        """If this failed, a message of basic_get would be lost in a crash, or be delivered twice."""
+        for no_ack in (False, True):
+            self.send("a", "other")
+            self.channel.basic_get("other", no_ack)
+        self.assertEqual(self.client.feeds["celery.other"].acknowledgements, [(1, "accept")])
+
+    def test_interruption_affects_only_its_task(self):
+        """If this failed, an interrupted task would be rejected for good, or a finished one would run again."""
+        interrupted, finished = self.deliver(2)
+        self.channel.interrupt(interrupted.delivery_tag)
+        finished.ack()
+        interrupted.reject()
+        self.assertEqual(self.acknowledgements, [(1, "accept"), (0, "return")])
+
+    def test_each_delivery_has_its_own_tag(self):
+        """If this failed, acknowledging a message would accept its unfinished copy in another queue."""
+        for queue in "qa":
+            self.declare(queue, "x", key="k")
+        self.send_task("1", "k", "x")
+        self.drain()
+        self.channel.basic_get("a")
+        self.received[0].ack()
+        self.assertEqual([feed.acknowledgements for feed in self.client.feeds.values()], [[(0, "accept")], []])
+
 
 class TaskRequest:
     """Celery's request. Its cancellation acknowledges the task, as with the pools solo and gevent."""

@@ -4,7 +4,7 @@ from kombu.exceptions import ChannelError
 
 from nebula.celery import messages, private_queues
 from nebula.celery.topics import escaped
-from nebula.errors.client import InvalidArgument, NotAuthorised, TopicExists
+from nebula.errors.client import InvalidArgument, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.celery.memory_client import TransportCase, failing
 
@@ -70,6 +70,32 @@ class TaskQueueTests(TransportCase):
         self.assertEqual(self.length(), 1)
         self.channel.queue_delete("q")
         self.assertEqual(self.length(), 0)
+
+    def test_purging_empties_every_partition(self):
+        """If this failed, tasks would survive a purge of a queue to which an operator has added partitions."""
+        self.declare("q")
+        deleted = []
+        self.client.offsets = lambda _topic: {0: (0, 1), 1: (3, 5)}
+        self.client.delete_records = lambda *arguments: deleted.append(arguments)
+        self.assertEqual((self.channel.queue_purge("q"), deleted), (3, [("celery.q", 0, -1), ("celery.q", 1, -1)]))
+
+    def test_names_that_only_resemble_celerys_own(self):
+        """If this failed, a durable queue would be private, and lose its messages while no process reads it."""
+        for name in ("w.pidbox.log", "my.celeryev.1", f"{RESULTS}-log", f"log-{RESULTS}"):
+            self.declare(name, "x", key=name, expires=10)
+            self.send("routed", name, "x")
+            self.send("direct", name)
+            self.assertEqual(len(self.client.logs[f"celery.{name}"]), 2, name)
+
+    def test_every_operation_reports_an_outage(self):
+        """If this failed, an operation would seem to succeed, or Celery would not reconnect and repeat it."""
+        self.declare("q", "x")
+        self.client.offsets = self.client.topics = failing(TimedOut())
+        channel = self.channel
+        for operation in (channel.queue_purge, channel.queue_delete, channel.basic_get, self.length, self.consume):
+            self.assertRaises(ConnectionError, operation, "q")
+        for operation in (channel.queue_bind, channel.queue_unbind):
+            self.assertRaises(ConnectionError, operation, "q", "x", "k")
 
 
 class PrivateQueueTests(TransportCase):
@@ -210,3 +236,20 @@ class PrivateQueueTests(TransportCase):
         self.client.waiting.pop().errback(NotAuthorised())
         self.assertEqual(len(wakes), 3)
         self.assertRaises(NotAuthorised, reader.take)
+
+    def test_either_age_limit_suffices(self):
+        """If this failed, a worker would obey a command that has expired."""
+        self.declare("w.pidbox", "x", key="k", message_ttl=3)
+        self.send("beyond the queue's limit", "k", "x")
+        self.time.sleep(2)
+        self.send("beyond its own limit", "k", "x", expiration=1)
+        self.send("current", "k", "x")
+        self.time.sleep(2)
+        self.assertEqual(self.get_all("w.pidbox"), ["current"])
+
+    def test_message_of_eleven_parts(self):
+        """If this failed, a message would count as complete when only the last digit of its count matches."""
+        for _ in range(11):
+            self.client.publish(self.topic, "k", "x", headers={"part": "a 11"})
+        queue = self.connection.transport.namespace.private_queues["p"]
+        self.assertEqual([each.record.value for each in iter(queue.get, None)], [b"x" * 11])

@@ -129,6 +129,17 @@ class BindingTests(TransportCase):
         """If this failed, a headers exchange would route like a direct one."""
         self.assertRaises(InvalidArgument, self.declare, "q", "x", "headers")
 
+    def test_removal_needs_the_whole_name_and_can_be_undone(self):
+        """If this failed, queues with similar names would lose their tasks, or a declared queue would get none."""
+        queues = "q", "q2", "myq"
+        for queue in queues:
+            self.declare(queue, "x", key="k")
+        self.send_task("1", "k", "x")
+        self.channel.queue_delete("q")
+        self.declare("q", "x", key="k")
+        self.send_task("2", "k", "x")
+        self.assertEqual(list(map(self.length, queues)), [1, 2, 2])
+
 
 class PriorityTests(TransportCase):
     def test_priorities_are_rounded_down_to_steps(self):
@@ -212,3 +223,33 @@ class DueTimeTests(TransportCase):
         self.assertEqual([self.channel.queue_purge("q") for _ in range(2)], [3, 0])
         self.assertEqual((self.length(), self.scheduled()), (0, []))
         self.assertEqual((self.length("q2"), self.scheduled("celery.q2")), (2, [b"later"]))
+
+    def test_revoking_reaches_every_queue_and_no_similar_namespace(self):
+        """If this failed, a revoked task would run, or another application would lose its task of the same ID."""
+        for name, queue in (("mycelery", "q"), ("shop", "celery.q"), ("celery", "a"), ("celery", "b")):
+            self.connect(f"nebula:///{name}", transport_options={"priority_steps": [5]})
+            self.send_task("1", queue, eta=FUTURE)
+        self.send("1", priority=5, headers={"task": "add", "id": "1", "eta": FUTURE})
+        topics = "mycelery.q", "shop.celery.q", "celery.a", "celery.b", "celery._priority5.q"
+        self.revoke("1", "celery.pidbox.copy")
+        self.assertEqual([len(self.scheduled(each)) for each in topics], [1] * 5)
+        self.revoke("1")
+        self.assertEqual([len(self.scheduled(each)) for each in topics], [1, 1, 0, 0, 0])
+
+    def test_revoking_continues_after_a_denied_queue(self):
+        """If this failed, one missing ACL would leave a revoked task scheduled in the other queues."""
+        for queue in "ab":
+            self.send_task("1", queue, eta=FUTURE)
+        calls = iter((failing(NotAuthorised()), self.client.publish_many))
+        self.client.publish_many = lambda *arguments: next(calls)(*arguments)
+        self.revoke("1")
+        self.assertEqual((self.scheduled("celery.a"), self.scheduled("celery.b")), ([b"1"], []))
+
+    def test_purging_counts_pending_schedules_of_any_priority(self):
+        """If this failed, a purge without priority_steps would leave tasks behind, or count revoked ones."""
+        self.connect(transport_options={"priority_steps": [9]})
+        for name in "123":
+            self.send(name, priority=9, headers={"task": "add", "id": name, "eta": FUTURE})
+        self.connect()
+        self.revoke("2")
+        self.assertEqual((self.channel.queue_purge("q"), self.scheduled("celery._priority9.q")), (2, []))

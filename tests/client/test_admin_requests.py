@@ -73,6 +73,36 @@ class RefusalTests(ScriptedCase):
         for report in (None, [], {"error": "", "state": "running"}):
             self.assertEqual(required(report), report)
 
+    def test_refusal_among_accepted_partitions(self):
+        """If this failed, a call would report success although only some of its partitions were changed."""
+        rows = [{"partition_index": number, "error_code": DENIED * (number == 1)} for number in range(3)]
+        topics = [{"name": "stars", "topic_name": "stars", "partitions": each} for each in (rows[:1], rows, rows[:1])]
+        self.respond(apis.DESCRIBE_SHARE, one_row(errors.GROUP_ID_NOT_FOUND), one_row())
+        for api_key, method, *arguments in (
+            (apis.ALTER_REASSIGNMENTS, "move_replicas", {STARS: [1]}),
+            (apis.OFFSET_DELETE, "delete_group_offsets", "g", [STARS]),
+            (apis.OFFSET_COMMIT, "reset_group", "g", "stars", 0),
+            (apis.ALTER_SHARE_OFFSETS, "reset_group", "g", "stars", 0),
+            (apis.OFFSET_FETCH, "group_offsets", "g"),
+            (apis.LIST_OFFSETS, "offsets", "stars"),
+            (apis.DESCRIBE_PRODUCERS, "open_transactions"),
+        ):
+            self.respond(api_key, {"topics": topics, "responses": topics})
+            self.fails(raised.NotAuthorised, getattr(self.client, method)(*arguments))
+
+    def test_only_an_unclear_attempt_excuses_an_existing_topic(self):
+        """If this failed, a creation would report another client's topic as its own, or its own as an error."""
+        refused, exists = one_row(errors.NOT_CONTROLLER), one_row(errors.TOPIC_ALREADY_EXISTS)
+        self.respond(apis.CREATE_TOPICS, refused, one_row(errors.LEADER_NOT_AVAILABLE), exists)
+        self.fails(raised.TopicExists, self.client.create_topic("stars"))
+        self.respond(apis.CREATE_TOPICS, one_row(errors.REQUEST_TIMED_OUT), refused, exists)
+        self.assertIsNone(self.result(self.client.create_topic("stars")))
+
+    def test_group_with_members_after_a_retry(self):
+        """If this failed, the deletion of a group that still exists would report success."""
+        self.respond(apis.DELETE_GROUPS, one_row(errors.NOT_COORDINATOR), one_row(errors.NON_EMPTY_GROUP))
+        self.fails(raised.GroupNotEmpty, self.client.delete_group("g"))
+
 
 class TopicTests(ScriptedCase):
     def test_topic_is_deleted_by_its_id(self):
@@ -173,6 +203,23 @@ class ReplicaTests(ScriptedCase):
             self.respond(apis.DESCRIBE_QUORUM, described, one_partition(errors.NOT_LEADER_OR_FOLLOWER), DISCONNECT)
             found = [self.result(self.client.quorums([tp, ("leaderless", 0)])) for _ in range(3)]
             self.assertEqual((found, found[0][tp].needed), ([{tp: ([1, 2, 3, 4], [1, 2])}, {}, {}], 3))
+
+    def test_quorums_of_all_leaders_that_respond(self):
+        """If this failed, one failing leader, or a second request, would hide the quorums of other partitions."""
+        self.begin(nodes=2, partitions=6)
+        self.patch(admin, "PARTITIONS_PER_REQUEST", 2)
+        self.result(self.client.topics())
+        self.respond(apis.DESCRIBE_QUORUM, DISCONNECT, *[lambda body: body] * 3)
+        found = self.result(self.client.quorums(list(self.world.logs)))
+        self.assertEqual(sorted(tp.partition for tp in found), [1, 3, 4, 5])
+
+    def test_order_reaches_its_node_once(self):
+        """If this failed, an order would go to another node, be only validated, or be carried out twice."""
+        self.begin(nodes=3)
+        self.respond(apis.ALTER_CONFIGS, one_row(errors.REQUEST_TIMED_OUT))
+        self.fails(raised.TimedOut, self.client.order(2, "stop", "now"))
+        ((node, body),) = [(n, each.body) for n, each in self.world.requests if each.api_key == apis.ALTER_CONFIGS]
+        self.assertEqual((node, body["validate_only"], body["resources"][0]["configs"][0]["value"]), (2, False, "now"))
 
 
 class SecurityTests(ScriptedCase):

@@ -2,11 +2,15 @@
 
 from types import SimpleNamespace
 
+from crc32c import crc32c
+
 from nebula import errors as raised
 from nebula.client.core import apis
 from nebula.client.core.group import REST_S
 from nebula.client.core.offsets import LATEST, list_offsets
+from nebula.client.core.settings import CODECS
 from nebula.model import TopicPartition
+from nebula.records.batch import CRC_FROM
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
@@ -256,3 +260,117 @@ class CompletenessTests(ScriptedCase):
 
         self.assertEqual(ends("stars")["stars", 0][0], 0)
         self.assertRaises(raised.NoSuchTopic, ends, "missing")
+
+    def test_undecodable_batch_is_not_passed(self):
+        """If this failed, a batch with a valid checksum and unreadable records would be skipped and committed."""
+        server = Coordinator(self.world)
+        self.append(b"0")
+        (batch,) = self.world.logs["stars", 0].batches
+        batch[CRC_FROM + 1] |= CODECS["gzip"]  # the attributes follow the checksum
+        batch[CRC_FROM - 4 : CRC_FROM] = crc32c(batch[CRC_FROM:]).to_bytes(4)
+        records = self.result(self.client.consume("stars", group="g"))
+        for _ in range(2):
+            self.fails(raised.CorruptRecords, records.poll(timeout=1), "before offset 1")
+        self.result(records.close())
+        self.assertEqual(server.offsets, {("g", "stars", 0): 0})
+
+
+class SeveralPartitionTests(ScriptedCase):
+    """Two partitions with two records each, of which only one partition has the condition under test."""
+
+    def setUp(self):
+        self.begin(partitions=2, heartbeat_interval=0.2)
+        self.server = Coordinator(self.world)
+        for number in range(2):
+            self.append(b"0", b"1", partition=number)
+
+    def poll(self, group="g", **options):
+        self.records = self.result(self.client.consume("stars", group=group, **options))
+        self.assertEqual(len(self.result(self.records.poll())), 4)
+        return self.core.group_members()[-1]
+
+    def committed(self, group="g"):
+        return [self.server.offsets.get((group, "stars", number), 0) for number in range(2)]
+
+    def test_commit_names_one_partition_or_none(self):
+        """If this failed, a commit of given offsets would also commit unfinished records of other partitions."""
+        self.poll()
+        self.result(self.records.commit({}))
+        self.result(self.records.commit({("stars", 1): 1}))
+        self.result(self.records.close())
+        self.assertEqual(self.committed(), [0, 1])
+
+    def test_seek_in_one_partition_fails_a_retried_commit(self):
+        """If this failed, a late commit would skip the records to which the program has gone back."""
+        self.poll()
+        self.respond(apis.OFFSET_COMMIT, one_partition(errors.NOT_COORDINATOR))
+        committing = self.records.commit()
+        self.run_until(lambda: self.sent(apis.OFFSET_COMMIT))
+        self.records.seek("stars", 1, 0)
+        self.fails(raised.CommitFailed, committing)
+
+    def test_commit_can_move_backward(self):
+        """If this failed, a commit after a seek would report success and leave the higher offset."""
+        self.poll()
+        self.result(self.records.commit())
+        self.records.seek("stars", 1, 0)
+        self.result(self.records.commit())
+        self.assertEqual(self.committed(), [2, 0])
+
+    def test_offset_of_a_recreated_topic_is_left_out(self):
+        """If this failed, the old topic's offset would skip records of the new one."""
+        self.poll().positions["stars", 0].is_recreated = True
+        self.fails(raised.CommitFailed, self.records.commit({("stars", 0): 2, ("stars", 1): 2}))
+        self.result(self.records.commit())
+        self.assertEqual(self.committed(), [0, 2])
+
+    def test_close_commits_every_partition_of_every_group(self):
+        """If this failed, commit_on_close would cover only a part of the last batches."""
+        kept = []
+        for group in "gh":
+            self.poll(group, commit_on_close=True)
+            kept.append(self.records)
+        self.result(self.client.close())
+        self.assertEqual((self.committed("g"), self.committed("h")), ([2, 2], [2, 2]))
+
+    def test_close_does_not_commit_a_record_that_awaits_its_retry(self):
+        """If this failed, commit_on_close would commit a record whose only attempt has failed."""
+
+        async def program():
+            records = await self.client.consume("stars", group="g", commit_on_close=True)
+            async with records, self.client.dead_letters(await anext(records), pause=0.01):
+                raise OSError
+
+        self.result(program())
+        self.assertEqual(self.committed(), [0, 0])
+
+    def test_cancelled_poll_returns_all_its_records(self):
+        """If this failed, records that the program never got would be committed."""
+        member = self.poll()
+        member.give_back(member.batch)
+        self.assertEqual(len(self.result(self.records.poll(timeout=1))), 4)
+
+    def test_seek_within_a_loop_is_not_undone(self):
+        """If this failed, the record after which a loop seeks back would be committed."""
+        records = self.result(self.client.consume("stars", group="g"))
+        first = self.result(anext(records))
+        records.seek("stars", first.partition, 0)
+        self.assertNotEqual(self.result(anext(records)).partition, first.partition)
+        self.result(records.close())
+        self.assertEqual(self.committed(), [0, 0])
+
+    def test_one_unreadable_partition_is_an_outage(self):
+        """If this failed, the responses for a healthy partition would let a loop end as if it had read everything."""
+        member = self.poll()
+        for tp in member.positions:
+            member.outage.failed(tp, raised.NotLeader())
+        for tp, is_over in zip(member.positions, (False, True), strict=True):
+            member.outage.answers(tp)
+            self.assertEqual(member.outage.error is None, is_over)
+
+    def test_drained_only_if_every_partition_is(self):
+        """If this failed, a loop would end by its timeout without a warning although records may wait."""
+        member = self.poll()
+        self.assertTrue(member.is_drained)
+        self.records.seek("stars", 1, 0)
+        self.assertFalse(member.is_drained)

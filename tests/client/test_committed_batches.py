@@ -45,3 +45,17 @@ class CommittedBatchTests(SynchronousTestCase):
             header = read_header(batch_for_restore(copy, 5))
             found = header.producer_id, header.base_sequence, header.is_transactional, header.base_offset, crc_ok(copy)
             self.assertEqual(found, (-1, -1, False, ~5, True))
+
+    def test_overlapping_aborted_transactions(self):
+        """If this failed, one producer's marker, or an unsorted list, would reveal another's aborted records."""
+        aborted = [{"producer_id": producer, "first_offset": first} for producer, first in ((7, 7), (8, 1), (7, 0))]
+        layout = (7, None), (8, None), (7, ABORT), (8, None), (7, None), (7, COMMIT), (8, ABORT), (7, None), (8, None)
+        data = memoryview(b"".join(batch(at, producer, marker=marker) for at, (producer, marker) in enumerate(layout)))
+        self.assertEqual([each.offset for each in read(data, 0, TopicPartition("t", 0), aborted)], [4, 8])
+        self.assertEqual([header.base_offset for header, _copy in committed_between(data, aborted, 3, 9)], [4, 8])
+
+    def test_batch_that_contains_a_bound(self):
+        """If this failed, a copy would lack the records of a batch that begins before its range or ends after it."""
+        data = memoryview(batch(0, 7, count=3) + batch(3, 7, count=3))
+        self.assertEqual([header.base_offset for header, _copy in committed_between(data, (), 2, 4)], [0, 3])
+        self.assertEqual(header_at(data, 5).base_offset, 3)

@@ -388,6 +388,7 @@ class ThreadTests(Contract, TestCase):
                 pass
             self.assertEqual(found, ["2"])
 
+    @in_tier("gate")
     def test_the_last_records(self) -> None:
         """If this failed, `offset=-10` would give five records, or none, where a topic is written in transactions."""
         client = self.broker.client(transactional_id="bills")

@@ -56,7 +56,9 @@ class Memory:
             protocol.dataReceived(b"".join(chunks))
 
     def result(self, deferred: Deferred[Any], test: SynchronousTestCase, seconds: float = 2.0) -> Any:
-        self.pump(seconds)
+        deadline = self.reactor.seconds() + seconds
+        while not deferred.called and self.reactor.seconds() < deadline:
+            self.pump(0.1)
         return test.successResultOf(deferred)
 
 

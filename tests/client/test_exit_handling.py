@@ -6,11 +6,13 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Settings, session
+from nebula.client.checked_calls import at_once
 from nebula.client.core import apis
 from nebula.client.core.client import Consume
 from nebula.client.core.feed import FeedOptions
 from nebula.client.core.network import Address
-from nebula.errors import MadeBeforeFork, NotAuthorised, TransactionMisuse
+from nebula.client.iothread import GaveUp
+from nebula.errors import DeliveryUnknown, MadeBeforeFork, NotAuthorised, TransactionMisuse
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.scripted import SILENCE, ScriptedWorld, produced
@@ -124,3 +126,32 @@ class ExitTests(SynchronousTestCase):
         self.start(transactional_id="t").cancel()
         self.session.leave_to_parent(between_turns=True)
         self.assertRaises(MadeBeforeFork, self.session.live.core.producer.transactions.check)
+
+    def test_every_client_is_flushed_and_counted(self):
+        """If this failed, the records of a second client would be lost at the exit, or be missing in the log."""
+        lost, stored, also_lost = self.start(SILENCE), self.start(), self.start(SILENCE)
+        lost.cancel()
+        also_lost.cancel()
+        with self.assertLogs("nebula.client", "ERROR") as logs:
+            session._end()
+        self.assertEqual(stored.result(0)["offset"], 0)
+        self.assertIn("acknowledgement of 2 records", logs.output[-1])
+
+    def test_unresponsive_thread_leaves_a_record_in_doubt(self):
+        """If this failed, a blocking publish would report success or a certain failure without knowing either."""
+
+        def wait(*_arguments):
+            raise GaveUp
+
+        self.start()
+        self.world.wait = wait
+        self.assertRaises(DeliveryUnknown, at_once, self.session.published(None, 1))
+
+    def test_second_signal_does_not_wait_for_workers(self):
+        """If this failed, a process whose handler hangs would ignore every SIGTERM."""
+        self.start()
+        Coordinator(self.world)
+        self.world.call(self.core.feed(["stars"], 200, Consume(group="g"), FeedOptions(1, None, 1, 1)))
+        self.patch(session, "_signalled_process", session.os.getpid())
+        session._stopped(signal.SIGTERM, None)
+        self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])

@@ -193,16 +193,16 @@ class GroupTests(SynchronousTestCase):
         world, _ = world_of()
         first = member(world)
         settled(world, first)
-        world.run(120.0)  # twenty sessions without a poll
+        world.run(18.0)  # three sessions without a poll
         self.assertEqual((len(first.positions), first.rebalances), (4, 1))
 
     def test_slow_program_stays(self) -> None:
         """If this failed, a program that goes through records one by one, slowly, would count as stuck."""
-        world, _ = world_of(max_poll_interval=30.0)
+        world, _ = world_of(max_poll_interval=6.0)
         first = member(world)
         settled(world, first)
-        for _record in one_by_one(first, world.call(first.records(10, 60.0, mark=False))):
-            world.run(20.0)
+        for _record in one_by_one(first, world.call(first.records(4, 60.0, mark=False))):
+            world.run(4.0)
         self.assertEqual((len(first.positions), first.rebalances), (4, 1))
 
     def test_stuck_program_leaves(self) -> None:

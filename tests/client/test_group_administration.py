@@ -76,6 +76,14 @@ class ListTests(GroupCase):
         self.always(apis.DESCRIBE_CONFIGS, one_row(errors.NOT_COORDINATOR))
         self.fails(raised.TimedOut, self.client.group_portrait("g", timeout=0.2))
 
+    def test_complete_list_needs_every_partitions_leader(self):
+        """If this failed, one coordinator would stand for all, and the groups of the others would be missing."""
+        self.world.topic(GROUP_TOPICS[0], 2)
+        self.respond(apis.LIST_GROUPS, one_row(group_id="a"), one_row(group_id="b"))
+        self.assertEqual(self.complete_list(), ["a", "b"])
+        self.world.logs[GROUP_TOPICS[0], 1].leader = -1
+        self.assertRaisesRegex(raised.TimedOut, "-1: no leader", self.complete_list)
+
 
 class LagTests(GroupCase):
     def test_consumer_group(self):
@@ -185,3 +193,11 @@ class MemberRemovalTests(GroupCase):
         self.result(self.client.remove_group_member("g", "a"))
         (body,) = self.sent(apis.SHARE_HEARTBEAT)
         self.assertEqual((body["member_id"], body["member_epoch"]), ("a", LEAVES))
+
+    def test_part_of_a_name_and_a_dry_run_remove_nobody(self):
+        """If this failed, a mistyped name, or a dry run in a share group, would remove a member."""
+        self.share_group({"member_id": "member-1", "client_id": "app@one", "assignment": {}})
+        for name in ("member", "member-12", "ap", "one"):
+            self.fails(raised.InvalidGroup, self.client.remove_group_member("g", name), "no member")
+        self.result(self.client.remove_group_member("g", "app", dry_run=True))
+        self.assertEqual(self.sent(apis.SHARE_HEARTBEAT), [])

@@ -9,8 +9,9 @@ from nebula.client.core.job_scheduler import JobSlots
 from nebula.client.core.share_sessions import ACCEPT, ALONE, REJECT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, CorruptRecords, NotAuthorised
 from nebula.wire import errors
-from tests.client.scripted import DISCONNECT, produced
+from tests.client.scripted import DISCONNECT, ScriptedCase, produced
 from tests.client.scripted_queue import LOCK_S, ManualHandler, QueueCase
+from tests.client.sharing_leaders import SharingLeaders
 
 TIER = "quick"
 
@@ -197,6 +198,20 @@ class ConfirmationTests(FeedCase):
         self.feed.stop()
         self.assertEqual(self.acknowledged(), [(0, RELEASE, UNSTARTED)])
 
+    def test_whole_range_is_accepted_and_confirmed(self):
+        """If this failed, a job between finished ones would be accepted, or a confirmed one be accepted again."""
+        items = self.acquire(0, 1, 2, 3, 4)
+        for offset in (0, 1, 2, 4):
+            self.finish(items[offset])
+        self.assertEqual(self.acknowledged(), [(offset, ACCEPT, {}) for offset in (0, 1, 2, 4)])
+
+    def test_adjacent_releases_keep_their_own_delays(self):
+        """If this failed, a job would get the delay of its neighbor."""
+        for item in self.acquire(0, 1):
+            item.delay = item.record.offset + 1
+            self.feed.backlog.settle(item, finished=False)
+        self.assertEqual(self.acknowledged(), [(0, RELEASE, {"delay_ms": 1000}), (1, RELEASE, {"delay_ms": 2000})])
+
 
 class LockTests(FeedCase):
     def test_lock_lasts_only_if_its_renewal_succeeds(self):
@@ -308,3 +323,48 @@ class LockTests(FeedCase):
         self.assertEqual(self.sent(apis.SHARE_FETCH)[-1]["last_tries"], ALONE)
         self.feed.backlog.settle(item)
         self.assertEqual((self.acknowledged(), self.feed.backlog.take().record.offset), ([(0, ACCEPT, {})], 1))
+
+
+class SeveralLeaderTests(ScriptedCase):
+    """A worker holds one job of each of four partitions, on two leaders. All jobs have offset 0."""
+
+    def setUp(self):
+        self.begin(nodes=2, partitions=4)
+        self.leaders = SharingLeaders(self.world)
+        for number in range(4):
+            self.append(b"job", partition=number)
+        given, options = Consume(group="g", protocol="share"), FeedOptions(4, None, 100, 1.0)
+        self.feed = self.world.call(self.core.feed(["stars"], self.core.deadline(None), given, options))
+        self.run_until(lambda: self.feed.backlog.ready == 4)
+        self.items = sorted(iter(self.feed.backlog.take, None), key=lambda item: item.record.partition)
+
+    def test_outcomes_stay_with_their_partitions(self):
+        """If this failed, a job would be accepted because another one with the same offset has finished."""
+        for item, finished in zip(self.items, (True, False, False, True), strict=True):
+            self.feed.backlog.settle(item, finished)
+        self.feed.stop()
+        self.world.call(self.feed.ended())
+        found = [(share.start, share.out) for share in self.leaders.shares.values()]
+        self.assertEqual((found, self.warnings("may run again")), ([(1, 0), (0, 0), (0, 0), (1, 0)], 0))
+
+    def test_lost_session_spares_the_other_leader(self):
+        """If this failed, jobs would start without their locks, or locked jobs would be skipped."""
+        self.respond(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
+        self.feed.backlog.settle(self.items[0], finished=False)
+        self.world.run(0.3)
+        found = [self.feed.may_start(item, self.world.loop.now) for item in self.items[1:]]
+        self.assertEqual(found, [True, False, True])
+
+    def test_renewal_that_one_partition_refuses(self):
+        """If this failed, a lock would count as renewed because that of another partition was."""
+        rows = [
+            {"partition_index": number, "error_code": code, "current_leader": {}}
+            for number, code in ((0, errors.NONE), (2, errors.INVALID_RECORD_STATE))
+        ]
+        self.always(
+            apis.SHARE_ACKNOWLEDGE, {"responses": [{"topic_id": self.leaders.topic_id("stars"), "partitions": rows}]}
+        )
+        expiry = self.world.loop.now + LOCK_S + 0.1
+        self.run_until(lambda: self.sent(apis.SHARE_ACKNOWLEDGE))
+        self.world.run(0.2)
+        self.assertFalse(self.feed.may_start(self.items[2], expiry))

@@ -1,6 +1,6 @@
 """When a transaction counts as hanging, and when an operator's abort is reported as done."""
 
-from nebula.client.core import apis
+from nebula.client.core import apis, open_transactions
 from nebula.client.core.open_transactions import COORDINATORS, HANGING, OpenTransaction
 from nebula.errors import InvalidArgument, NotAuthorised, TimedOut
 from nebula.model import TopicPartition
@@ -89,3 +89,55 @@ class OpenTransactionTests(ScriptedCase):
             aborted = self.client.abort_transaction(ONGOING)
             self.fails(kind, aborted) if kind else self.result(aborted)
             self.assertEqual(len(self.sent(apis.INIT_PRODUCER_ID)), len(takeovers))
+
+
+class SeveralPartitionTests(ScriptedCase):
+    """One producer has written to three partitions, and the second of two coordinators may know it."""
+
+    def setUp(self):
+        self.begin(nodes=2, partitions=3, timeout=0.3)
+        self.patch(open_transactions, "PARTITIONS_PER_REQUEST", 1)
+        self.world.topic(COORDINATORS, 2)
+        self.producers = [dict(PRODUCER) for _ in range(3)]
+        self.always(apis.DESCRIBE_PRODUCERS, self.describe_producers)
+        self.always(apis.LIST_TRANSACTIONS, {})
+        self.always(apis.DESCRIBE_TRANSACTIONS, {})
+        self.always(apis.WRITE_TXN_MARKERS, {"markers": [one_partition()]})
+
+    def describe_producers(self, body):
+        (number,) = body["topics"][0]["partition_indexes"]
+        return one_partition(partition_index=number, active_producers=[self.producers[number]])
+
+    def listed(self):
+        return self.result(self.client.open_transactions("stars"))
+
+    def test_recent_write_to_one_partition(self):
+        """If this failed, a transaction whose producer is still writing would be offered for an abort."""
+        self.world.wall_ms = lambda: open_transactions.QUIET_MS + 5
+        for last_ms, count in ((5, 1), (6, 0)):
+            self.producers[1]["last_timestamp"] = last_ms
+            self.assertEqual(len(self.listed()), count)
+
+    def test_every_coordinator_is_asked(self):
+        """If this failed, a healthy transaction of the second coordinator would be reported as hanging."""
+        self.respond(apis.DESCRIBE_TRANSACTIONS, {}, described("PrepareAbort"), *[{}] * 20)
+        self.assertEqual([each.state for each in self.listed()], ["PrepareAbort"])
+        self.world.logs[COORDINATORS, 1].leader = -1
+        self.assertRaises(TimedOut, self.listed)
+
+    def test_markers_go_only_where_the_same_transaction_is_open(self):
+        """If this failed, an abort would end the producer's next transaction, or leave a partition blocked."""
+        self.producers[2] |= {"producer_epoch": 4, "coordinator_epoch": 2}
+        (hanging,) = self.listed()
+        self.producers[1]["current_txn_start_offset"] = 5
+        self.result(self.client.abort_transaction(hanging))
+        markers = [body["markers"][0] for body in self.sent(apis.WRITE_TXN_MARKERS)]
+        self.assertCountEqual([each["topics"][0]["partition_indexes"] for each in markers], [[0], [2]])
+        found = {(each["transaction_result"], each["producer_epoch"], each["coordinator_epoch"]) for each in markers}
+        self.assertEqual(found, {(False, 4, 2)})
+
+    def test_abort_needs_every_leader(self):
+        """If this failed, an abort would report success although one partition stays blocked."""
+        (hanging,) = self.listed()
+        self.world.logs["stars", 1].leader = -1
+        self.fails(TimedOut, self.client.abort_transaction(hanging))

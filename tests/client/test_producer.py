@@ -71,9 +71,9 @@ class PublishTests(SynchronousTestCase):
         world.topic("stars", 3)
         rows = [(f"key{n}", f"v{n}") for n in range(500)]
         results = world.result(world.core.producer.publish_many("stars", rows))
+        stored = [log.values() for log in world.logs.values()]
         for (_key, value), where in zip(rows, results, strict=True):
-            stored = world.logs["stars", where["partition"]].values()
-            self.assertEqual(stored[where["offset"]], value.encode())
+            self.assertEqual(stored[where["partition"]][where["offset"]], value.encode())
 
     def test_publish_many_routes_as_single_records_do(self) -> None:
         """If this failed, the records of one call would be in other partitions, batches or order than those of many."""

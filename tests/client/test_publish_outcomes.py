@@ -2,6 +2,8 @@
 
 from nebula import errors as raised
 from nebula.client.core import apis
+from nebula.client.core.building import FAST_FROM, build
+from nebula.client.core.connection import Connection
 from nebula.client.core.sender import DUPLICATE_SEQUENCE
 from nebula.records.batch import read_header
 from nebula.wire import errors
@@ -95,6 +97,67 @@ class PublishTests(ScriptedCase):
             self.fails(raised.BufferFull, each)
         self.result(self.client.flush())
         self.assertEqual(self.values(), [b"a", b"b" * 90, b"c"])
+
+    def test_each_invalid_record_gets_its_own_error(self):
+        """If this failed, a refused record would be reported as stored, and a valid neighbor be dropped."""
+        named = [{"batch_index": index} for index in (2, 0, 4, -1)]
+        self.respond(apis.PRODUCE, produced(errors.INVALID_RECORD, record_errors=named))
+        error = self.fails(raised.RecordRefused, self.client.publish_many("stars", [(None, each) for each in "abcd"]))
+        self.assertEqual([each["offset"] for each in error.results[1::2]], [0, 1])
+        self.assertEqual(self.values(), [b"b", b"d"])
+
+    def test_partitions_of_one_request_have_their_own_results(self):
+        """If this failed, a record would get the acknowledgement of another topic or partition."""
+        self.begin(partitions=2)
+        self.world.topic("other")
+        self.result(self.client.topics())
+        parts = produced(errors.NONE, "other", base_offset=7), DENIED, produced(errors.NONE, index=1, base_offset=9)
+        self.respond(apis.PRODUCE, {"responses": [each["responses"][0] for each in parts]})
+        denied, *stored = [self.client.publish(topic, None, "v", partition=n) for topic, n in self.world.logs]
+        self.fails(raised.NotAuthorised, denied)
+        self.assertEqual([self.result(each)["offset"] for each in stored], [9, 7])
+
+    def test_timeout_withdraws_only_the_records_of_its_call(self):
+        """If this failed, a record would be stored after a DeliveryTimeout, or another call's record be lost."""
+        for is_known in (False, True):
+            self.begin()
+            if is_known:
+                self.result(self.client.topics())
+            first = self.client.publish_many("stars", PAIR)
+            late, last = self.client.publish_many("stars", PAIR, timeout=0.001), self.publish()
+            self.fails(raised.DeliveryTimeout, late)
+            self.assertEqual([each["offset"] for each in (*self.result(first), self.result(last))], [0, 1, 2])
+            self.assertEqual((self.values(), self.core.producer.held), ([b"a", b"b", b"v"], 0))
+
+    def test_close_counts_and_fails_records_that_wait_for_a_retry(self):
+        """If this failed, a program would end without learning of records that were never stored."""
+        self.begin(retry_first=5, retry_max=5)
+        self.respond(apis.PRODUCE, produced(errors.NOT_ENOUGH_REPLICAS))
+        pending = self.client.publish_many("stars", PAIR), self.client.publish("missing", None, "v")
+        self.result(self.client.close(0.1))
+        self.assertEqual(self.core.left, 3)
+        for each in pending:
+            self.fails(raised.ClientClosed, each)
+
+    def test_request_that_cannot_be_sent(self):
+        """If this failed, a record that never left the client would be reported as sent, also with acks=0."""
+        usual = Connection.version
+
+        def version(connection, api_key, highest=None):
+            if api_key == apis.PRODUCE:
+                raise raised.UnsupportedByBroker
+            return usual(connection, api_key, highest)
+
+        self.patch(Connection, "version", version)
+        for acks in (0, -1):
+            self.begin(acks=acks)
+            self.fails(raised.UnsupportedByBroker, self.publish())
+
+    def test_batch_of_only_invalid_records(self):
+        """If this failed, a flush would wait forever for a batch whose records were all refused."""
+        self.respond(apis.PRODUCE, produced(errors.INVALID_RECORD, record_errors=[{"batch_index": n} for n in (0, 1)]))
+        error = self.fails(raised.RecordRefused, self.client.publish_many("stars", PAIR))
+        self.assertEqual((list(map(type, error.results)), self.core.producer.held), ([raised.RecordRefused] * 2, 0))
 
 
 class TransactionTests(ScriptedCase):
@@ -218,3 +281,74 @@ class TransactionTests(ScriptedCase):
         self.transactor.refuse[apis.ADD_PARTITIONS_TO_TXN] = [errors.TOPIC_AUTHORIZATION_FAILED]
         self.fails(raised.NotAuthorised, self.transact())
         self.assertEqual(self.sent(apis.PRODUCE), [])
+
+    def test_batches_of_any_size_belong_to_their_transaction(self):
+        """If this failed, the records of a large batch would survive an abort, or be stored twice after a retry."""
+        for count in (FAST_FROM - 1, FAST_FROM):
+            for is_transactional in (False, True):
+                header = read_header(build([(None, b"", (), 0)] * count, 0, (7, 8, 9), is_transactional))
+                found = header.producer_id, header.producer_epoch, header.base_sequence, header.is_transactional
+                self.assertEqual(found, (7, 8, 9, is_transactional))
+
+    def test_abort_returns_to_the_last_commit_of_each_partition(self):
+        """If this failed, input would be skipped or processed twice, or be committed only together with output."""
+
+        async def process(divisor):
+            async with self.client.transaction(records):
+                return 1 / divisor
+
+        def poll():
+            self.world.run(0.6)
+            return sorted((each.partition, each.offset) for each in self.result(records.poll()))
+
+        self.begin(partitions=2)
+        self.append(b"0")
+        records = self.result(self.client.consume("stars", group="g", auto_commit=False))
+        self.assertEqual(poll(), [(0, 0)])
+        self.result(process(1))
+        self.assertEqual(self.groups.offsets["g", "stars", 0], 1)
+        for number in range(2):
+            self.append(b"next", partition=number)
+        self.assertEqual(poll(), [(0, 1), (1, 0)])
+        self.fails(ZeroDivisionError, process(0))
+        self.assertEqual(poll(), [(0, 1), (1, 0)])
+
+    def test_one_lost_partition_with_input_prevents_the_commit(self):
+        """If this failed, output would be committed for input that is read again, if another partition was idle."""
+        self.begin(partitions=2, heartbeat_interval=0.2)
+        self.append(b"input")
+        records = self.result(self.client.consume("stars", group="g", auto_commit=False))
+        self.result(records.poll())
+        self.respond(apis.HEARTBEAT, {"error_code": errors.UNKNOWN_MEMBER_ID})
+        self.groups.groups.clear()
+        self.world.run(0.5)
+        self.fails(raised.TransactionAborted, self.transact(records=records), "rebalance")
+        self.result(self.transact(records=records))
+        self.assertEqual(self.transactor.committed, [("stars", b"first")])
+
+    def test_interrupt_in_the_block_aborts(self):
+        """If this failed, Ctrl-C would commit half of a transaction."""
+
+        def interrupt():
+            raise KeyboardInterrupt
+
+        self.fails(KeyboardInterrupt, self.transact(interrupt))
+        self.check_aborted()
+
+    def test_consumer_must_be_a_member_of_this_client(self):
+        """If this failed, a transaction would commit its output without the offsets of its input."""
+        foreign = self.result(self.client.consume("stars", group="g"))
+        self.begin()
+        for records in (foreign, self.result(self.client.consume("stars")), []):
+            self.fails(raised.InvalidArgument, self.transact(records=records))
+
+    def test_decorated_coroutine_runs_inside_the_transaction(self):
+        """If this failed, the transaction would be committed before its function has run."""
+
+        @self.client.transaction()
+        async def program():
+            await self.client.publish("stars", None, "v")
+            raise KeyError
+
+        self.fails(KeyError, program())
+        self.check_aborted()

@@ -95,3 +95,21 @@ class SetUpTests(QueueCase):
         self.leaders.offered = [(0, 5)]
         self.result(self.result(self.client.consume("stars", group="g", protocol="share")).poll())
         self.assertEqual(len(self.sent(apis.ALTER_CONFIGS)), 1)
+
+    def test_letters_fit_the_largest_readable_limit(self):
+        """If this failed, the dead letter topic would refuse the large jobs of one of the group's topics."""
+        limits = [config_response("max.message.bytes", size) for size in ("10", "30", "20")]
+        self.respond(apis.DESCRIBE_CONFIGS, UNSET, one_row(errors.TOPIC_AUTHORIZATION_FAILED), *limits)
+        self.client.run(len, ["a", "b", "c", "stars"], group="g", protocol="share")
+        self.world.run(0.2)
+        self.assertEqual(self.changes(apis.CREATE_TOPICS, "topics")[0]["max.message.bytes"], str(30 + LETTER_BYTES))
+
+    def test_every_leader_must_have_the_config(self):
+        """If this failed, the second leader could give up a job without a dead letter."""
+        self.begin(nodes=2, partitions=2)
+        records = self.result(self.client.consume("stars", group="g", protocol="share"))
+        self.offer(0)
+        self.respond(apis.DESCRIBE_CONFIGS, UNSET, USUAL, named("dlq.g"), UNSET, named("dlq.g"))
+        self.result(records.reject(*self.result(records.poll())))
+        nodes = [node for node, request in self.world.requests if request.api_key == apis.DESCRIBE_CONFIGS]
+        self.assertEqual(nodes[2:], [1, 2, 2])

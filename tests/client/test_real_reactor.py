@@ -49,6 +49,7 @@ class DeferredCase(TestCase):
 class DeferredTests(DeferredCase):
     """The Deferred client, used as a Twisted program uses it."""
 
+    @in_tier("gate")
     async def test_there_and_back(self) -> None:
         """If this failed, a Twisted program could not publish and read with real sockets."""
         client, topic = self.client(compression="lz4"), fresh("deferred")
@@ -78,6 +79,7 @@ class DeferredTests(DeferredCase):
         await client.delete_group(group)
         await self.assertFailure(client.describe_group(group), InvalidGroup)
 
+    @in_tier("gate")
     async def test_topics(self) -> None:
         """If this failed, topics could not be made, looked at, changed or deleted."""
         client, topic = self.client(), fresh("admin")

@@ -1,9 +1,10 @@
 """Which dead letters a resend trusts, and how far it commits, on simulated time."""
 
 from nebula.client.core import apis
-from nebula.client.core.acls import Acl, acl_fields
+from nebula.client.core.acls import PATTERNS, Acl, acl_fields
 from nebula.errors import InvalidArgument, NoSuchTopic, NotAuthorised, NotLeader, RecordRefused, ServerError
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
+from nebula.records.schedules import schedule_topic
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
 from tests.client.scripted import USUAL, ScriptedCase, one_partition, one_row, produced
@@ -28,10 +29,10 @@ class ResendCase(ScriptedCase):
         self.always(apis.DESCRIBE_ACLS, acls)
         self.always(apis.DESCRIBE_SHARE, one_row(errors.GROUP_ID_NOT_FOUND))
 
-    def letters(self, *values, offset=0, partition=0, key=None):
+    def letters(self, *values, offset=0, partition=0, key=None, topic="stars"):
         """None stands for a letter of the broker that has no copy of its job."""
         prefix = BROKER_PREFIX if values == (None,) else CLIENT_PREFIX
-        facts = {"topic": "stars", "partition": partition, "offset": offset}
+        facts = {"topic": topic, "partition": partition, "offset": offset}
         headers = [(prefix + name, str(fact).encode()) for name, fact in facts.items()]
         self.append(*values, topic="dead", key=key, headers=headers)
 
@@ -92,6 +93,33 @@ class TrustTests(ResendCase):
             self.letters(None)
             self.assertEqual((self.result(self.resend()).left, self.outcome()), (left, ([] if left else [b"real"], 1)))
 
+    def test_each_target_is_checked_with_all_its_acls(self):
+        """If this failed, a letter could reach a topic through another topic's ACLs, or despite a denial."""
+        grant = Acl("User:bob", "write", "topic")
+        for target, acls in (
+            ("stars2", [grant, grant._replace(allow=False)]),
+            ("stars2", [grant._replace(host="127.0.0.2")]),
+            (schedule_topic("stars2"), [grant._replace(principal="User:bobby")]),
+        ):
+            self.begin()
+            listed = ([grant], [grant], [grant], acls)
+            self.respond(apis.DESCRIBE_ACLS, *({"resources": [{"acls": [*map(acl_fields, each)]}]} for each in listed))
+            self.letters(b"a")
+            self.letters(b"b", topic=target)
+            self.fails(NotAuthorised, self.resend(dry_run=True), "offset 1 of dead-0")
+            filters = [
+                (each["resource_name_filter"], each["pattern_type_filter"]) for each in self.sent(apis.DESCRIBE_ACLS)
+            ]
+            self.assertEqual(filters, [(name, PATTERNS["match"]) for name in ("dead", "stars", "dead", "stars2")])
+
+    def test_redirection_does_not_skip_the_check(self):
+        """If this failed, a forged letter could copy a record of a topic that its writer may not read."""
+        self.begin("describe")
+        self.world.topic("other")
+        self.letters(None)
+        self.fails(NotAuthorised, self.resend(to="other", allow=["other"]))
+        self.assertEqual(self.values("other"), [])
+
 
 class ProgressTests(ResendCase):
     def test_stops_at_an_untrusted_letter(self):
@@ -142,3 +170,28 @@ class ProgressTests(ResendCase):
         self.fails(InvalidArgument, self.resend(to="dead"))
         self.world.topic("other")
         self.assertEqual((self.result(self.resend(to="other")), self.values("other")), (({"other": 1}, 1), [b"a"]))
+
+    def test_dry_run_fences_no_running_resend(self):
+        """If this failed, a dry run would abort the transaction of a real resend, or wait for it."""
+        self.letters(b"a")
+        self.groups.unstable = lambda _partition: True
+        self.assertEqual(self.result(self.resend(dry_run=True, timeout=0.3)), ({"stars": 1}, 0))
+        self.assertEqual(self.sent(apis.INIT_PRODUCER_ID), [])
+        self.groups.unstable = lambda _partition: False
+        self.result(self.resend())
+        self.assertTrue(self.sent(apis.OFFSET_FETCH)[-1]["require_stable"])
+
+    def test_untrusted_letter_without_transactions(self):
+        """If this failed, the letters behind an untrusted one would count as sent, or be sent without confirmation."""
+        self.begin("read", acks=0)
+        self.letters(b"real", b"changed", b"real")
+        self.transactor.refuse[apis.INIT_PRODUCER_ID] = [errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED]
+        self.fails(NotAuthorised, self.resend())
+        self.assertEqual(([body["acks"] for body in self.sent(apis.PRODUCE)], self.outcome()), ([-1], ([], 1)))
+
+    def test_offset_that_retention_has_passed(self):
+        """If this failed, the remaining letters would be skipped after the oldest ones have expired."""
+        self.letters(b"a", b"b", b"c")
+        self.groups.offsets["dead-resent", "dead", 0], self.world.logs["dead", 0].start = 1, 2
+        self.result(self.resend())
+        self.assertEqual(self.outcome(), ([b"c"], 3))

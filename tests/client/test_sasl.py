@@ -2,7 +2,12 @@
 
 from base64 import b64encode
 
+from twisted.internet.task import Clock
+
+from nebula.client import Settings
 from nebula.client.core import apis
+from nebula.client.deferred import ReactorHost
+from nebula.client.iothread import IOThread
 from nebula.errors import AuthenticationFailed, NotAuthorised
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, one_partition
@@ -57,3 +62,16 @@ class SaslTests(ScriptedCase):
         self.result(self.connect(PLAIN, {}))
         self.respond(apis.DELETE_RECORDS, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
         self.fails(NotAuthorised, self.client.delete_records("stars", 0, 1), "nebula acl add bob delete topic stars")
+
+    def test_real_networks_are_secure_only_with_tls(self):
+        """If this failed, a client without TLS would send its password in plaintext."""
+        for tls, expected in ((None, False), (object(), True)):
+            networks = IOThread(tls), ReactorHost(Clock(), [], Settings(), tls)
+            self.assertEqual([each.secure for each in networks], [expected] * 2)
+
+    def test_refused_mechanism_gets_no_credentials(self):
+        """If this failed, a password would be sent to a broker that has not asked for it."""
+        connecting = self.connect(PLAIN, {})
+        self.always(apis.SASL_HANDSHAKE, {"error_code": errors.UNSUPPORTED_SASL_MECHANISM})
+        self.fails(AuthenticationFailed, connecting)
+        self.assertEqual(self.tokens(), [])

@@ -81,3 +81,10 @@ class ScheduleTests(ScriptedCase):
         self.assertEqual((found.state, found.pending, found.due, found.error), ("failing", 3, 2, "gone"))
         self.fails(raised.NoSuchTopic, self.client.schedules("t"))
         self.fails(raised.InvalidRequest, self.client.schedules("t"))
+
+    def test_schedule_beside_a_cancellation(self):
+        """If this failed, a schedule would be acknowledged by a cluster that never delivers it."""
+        self.world.features[LEVEL_FEATURE] -= 1
+        for call in [self.client.cancel_schedule("stars", "id"), self.schedule(headers={"own": "header"})]:
+            self.fails(raised.UnsupportedByBroker, call)
+        self.assertEqual(self.values(TOPIC), [])

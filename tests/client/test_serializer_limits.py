@@ -8,7 +8,9 @@ from uuid import UUID
 from pydantic import create_model
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.errors import InvalidArgument, InvalidRecord, SchemaRefused, UndecodableRecord
+from nebula.client import Settings
+from nebula.client.serialization.registry import RegistryClient
+from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord
 from tests.client.memory_registry import client_with_registry
 from tests.client.test_round_trips import PROTO_HEAD
 from tests.client.test_serialization import Codec, Status, record_of
@@ -110,3 +112,27 @@ class SchemaChoiceTests(SynchronousTestCase):
         encode = self.serializer("s", {"properties": {"a": {"$ref": "part.json"}}}, references=references)
         self.assertEqual(self.client.decode(record_of(encode({"a": 1}))), {"a": 1})
         self.assertRaisesRegex(InvalidRecord, "value.a", encode, {"a": "1"})
+
+
+class RegistryResponseTests(SynchronousTestCase):
+    def schema(self, status, content):
+        registry = RegistryClient(Settings())
+        registry._exchange = lambda *_request: (status, content)
+        return registry.by_id(1, deadline=0)
+
+    def test_only_a_missing_schema_is_the_records_fault(self):
+        """If this failed, valid records would count as undecodable because of a denial or a wrong URL."""
+        self.assertIsNone(self.schema(404, b'{"error_code": 40403, "message": ""}'))
+        for status, content in (
+            (404, b'{"error_code": 40401, "message": ""}'),
+            (404, b"<html>"),
+            (403, b'{"error_code": 40301, "message": ""}'),
+            (302, b'{"schemaType": "JSON", "schema": "{}"}'),
+            (200, b'{"schemaType": "XML", "schema": "{}"}'),
+        ):
+            self.assertRaises(SchemaRefused, self.schema, status, content)
+
+    def test_statuses_of_an_outage(self):
+        """If this failed, an overloaded registry or its proxy would stop a worker."""
+        for status in (408, 429, 500, 502, 503, 504):
+            self.assertRaises(RegistryUnavailable, self.schema, status, b"")

@@ -126,6 +126,14 @@ class AcknowledgementTests(QueueCase):
         found = {body["group_id"]: body.get("from_start", False) for body in self.sent(apis.SHARE_HEARTBEAT)}
         self.assertEqual(found, {"g": True, "late": False})
 
+    def test_poll_interval_applies_only_if_it_is_set(self):
+        """If this failed, a long job would be taken from its worker, or a stuck worker would keep it."""
+        for settings, leaves in (({}, False), ({"max_poll_interval": 300}, True)):
+            self.begin(**settings)
+            self.core.group_members()[0].polled_at -= 301
+            self.assertEqual(self.acknowledged(1.2), [])
+            self.assertEqual(self.records.assignment(), [] if leaves else [("stars", 0)])
+
 
 class LastAttemptTests(ScriptedCase):
     def test_finished_jobs_are_accepted_first(self):
@@ -140,3 +148,36 @@ class LastAttemptTests(ScriptedCase):
         records = self.result(self.client.consume("stars", group="g", protocol="share"))
         self.assertEqual([self.result(anext(records)).value for _ in range(2)], [b"healthy", b"crashes"])
         self.assertEqual(leaders.shares["stars", 0].start, 1)
+
+
+class SeveralLeaderTests(ScriptedCase):
+    def setUp(self):
+        self.begin(nodes=2, partitions=2)
+        self.leaders = SharingLeaders(self.world)
+        for number in range(2):
+            self.append(b"job", partition=number)
+        self.records = self.result(self.client.consume("stars", group="g", protocol="share"))
+        self.world.run(0.1)
+        self.assertEqual(len(self.result(self.records.poll())), 2)
+
+    def accepted(self):
+        return [share.start for share in self.leaders.shares.values()]
+
+    def test_commit_fails_if_the_first_leader_refuses(self):
+        """If this failed, the second leader's confirmation would hide the refusal, or would not be requested."""
+        rows = [{"error_code": code, "current_leader": {}} for code in (errors.NONE, errors.INVALID_RECORD_STATE)]
+        self.respond(apis.SHARE_ACKNOWLEDGE, {"responses": [{"partitions": rows}]})
+        self.fails(CommitFailed, self.records.commit())
+        self.assertEqual(self.accepted(), [0, 1])
+
+    def test_commit_fails_if_one_partition_has_no_leader(self):
+        """If this failed, a commit would report success for a job that it has not acknowledged."""
+        self.core.cluster.metadata.lost(TopicPartition("stars", 1))
+        self.fails(CommitFailed, self.records.commit())
+        self.assertEqual(self.accepted(), [1, 0])
+
+    def test_lost_session_spares_the_other_leader(self):
+        """If this failed, finished jobs of a healthy leader would run again."""
+        self.respond(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
+        self.fails(CommitFailed, self.records.commit())
+        self.assertEqual(self.accepted(), [0, 1])

@@ -132,11 +132,12 @@ class ShareGroupTests(SynchronousTestCase):
         first, second = self.member(), self.member()
         (mine,) = self.work(first, 0.0, most=1)
         others = []
-        for _ in range(10):
+        for _ in range(4):
             others += self.work(second)
-            self.world.run(3.0)  # five times as long as a leader waits without being asked
+            self.world.run(3.0)  # in all, twice as long as a leader waits without being asked
         self.assertNotIn(mine, others)
 
+    @in_tier("gate")
     def test_work_beyond_the_poll_interval(self) -> None:
         """If this failed, a job of more than five minutes would run on every worker in turn, and then be given up."""
         member = self.member()

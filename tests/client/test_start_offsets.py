@@ -5,8 +5,11 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.checked_calls import at_once
+from nebula.client.core import apis
 from nebula.client.core.start_offsets import LATEST, resolve_starts
 from nebula.model import TopicPartition
+from tests.client.scripted import ScriptedCase, one_partition
+from tests.client.test_committed_batches import ABORT, COMMIT, batch
 
 TIER = "quick"
 
@@ -35,3 +38,24 @@ class StartTests(SynchronousTestCase):
         place = TopicPartition("results", 0)
         for requests in range(3):
             self.assertEqual(at_once(resolve_starts(GrowingLog(requests), {place: "@1000"})), {place: 5})
+
+
+class LastRecordTests(ScriptedCase):
+    def test_only_committed_records_are_counted(self):
+        """If this failed, `offset=-3` would give fewer than three records of a topic with transactions."""
+        log = self.world.logs["stars", 0]
+        log.batches = [batch(0, 7, count=3), batch(3, 8, count=2), batch(5, 7)]
+        log.batches += batch(6, 8, marker=ABORT), batch(7, 7, marker=COMMIT)
+        log.end, aborted = 8, [{"producer_id": 8, "first_offset": 3}]
+
+        def fetch(body):
+            records = log.read(body["topics"][0]["partitions"][0]["fetch_offset"])
+            return one_partition(records=records, aborted_transactions=aborted)
+
+        async def last(count):
+            return [each.offset async for each in await self.client.consume("stars", offset=-count, until_end=True)]
+
+        self.always(apis.FETCH, fetch)
+        for count in (1, 2, 3, 5, 9):
+            self.assertEqual(self.result(last(count)), [0, 1, 2, 5][-count:])
+        self.assertEqual({body["isolation_level"] for body in self.sent(apis.FETCH)}, {1})

@@ -94,3 +94,11 @@ class TableRangeTests(ScriptedCase):
             with (self.assertNoLogs if is_decoded else self.assertLogs)("nebula.client"):
                 table = self.result(self.client.table("stars", values=values))
             self.assertEqual("n" in table.column_names, is_decoded)
+
+    def test_each_partition_has_its_own_range(self):
+        """If this failed, a table would lack a partition that a bound does not name, or have its records twice."""
+        self.append(b'{"a": 1}', b'{"a": 2}', partition=1)
+        self.assertEqual(self.offsets("0:4", "1:1", partitions=[1, 0, 1]), [4, 5, 0])
+        batches = self.result(self.client.table_batches("stars"))
+        self.world.logs["stars", 0].start = 6
+        self.assertEqual(self.result(offsets_of(batches)), [0, 1])

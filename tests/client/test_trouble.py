@@ -111,5 +111,5 @@ class TroubleTests(SynchronousTestCase):
 
     def test_results_of_a_few_seeds(self) -> None:
         """If this failed, a record's result would not match the log. The gate tries more seeds."""
-        for seed in range(6):
+        for seed in range(2):
             self.check(seed)

@@ -1,18 +1,23 @@
 """`run` and `dead_letters` in a consumer group, on simulated time: what is committed, retried and dead-lettered."""
 
+from concurrent.futures import Future
 from threading import Event
+from types import SimpleNamespace
 
-from twisted.internet.defer import CancelledError, Deferred, fail, succeed
+from twisted.internet.defer import CancelledError, Deferred, execute, fail, succeed
 from twisted.python.failure import Failure
 
 from nebula.client import Retry
 from nebula.client.core import apis
+from nebula.client.session import STOPPED_S
 from nebula.errors import (
     ConnectionRefused,
     DeliveryUnknown,
     InvalidArgument,
     NotAuthorised,
     RecordTooLarge,
+    RegistryUnavailable,
+    SchemaRefused,
     TransactionMisuse,
 )
 from nebula.errors.client import ClientError
@@ -145,6 +150,26 @@ class AttemptTests(GroupCase):
         self.fails(InvalidArgument, self.work(len), "acks=0")
         self.result(self.work(len, errors=()))
 
+    def test_permanent_client_error_uses_an_attempt(self):
+        """If this failed, a record whose output the cluster refuses would be retried forever."""
+        self.result(self.work(raising(RecordTooLarge()), tries=1))
+        self.assertEqual(self.outcome(), (1, 1))
+
+    def test_failed_future_in_a_list(self):
+        """If this failed, a record would be committed although one of the futures that its handler returns failed."""
+        future = Future()
+        future.set_exception(KeyError())
+        self.client._host.result_of = lambda each: execute(each.result)
+        self.result(self.work(lambda _record: [None, future]))
+        self.assertEqual(self.outcome(), (1, 1))
+
+    def test_registry_failures_are_not_the_records_fault(self):
+        """If this failed, an outage of the registry would stop a worker, or a denial would dead-letter all records."""
+        self.append(b"\0\0\0\0\1x")
+        self.client._registry = SimpleNamespace(cached=raising(RegistryUnavailable(), SchemaRefused()))
+        self.fails(SchemaRefused, self.work(len, into=dict[str, int], offset=1, tries=1))
+        self.assertEqual(self.outcome(), (1, 0))
+
 
 class LetterTests(GroupCase):
     def test_content_and_topic(self):
@@ -235,6 +260,77 @@ class StopTests(GroupCase):
             seen = []
             self.result(self.work(seen.append))
             self.assertEqual(([record.offset for record in seen], self.outcome()), (expected, (3, 0)))
+
+    def test_idle_only_if_every_partition_is(self):
+        """If this failed, an empty partition would end a worker while another one is still being handled."""
+        self.begin(partitions=2)
+        self.append(b"1", key=b"k")
+        running = self.work(handler := ManualHandler())
+        self.world.run(0.4)
+        handler.finish(0)
+        self.assertEqual(handler.started, [0, 1])
+        handler.finish(1)
+        self.result(running)
+
+    def test_idle_only_after_every_leader_has_responded(self):
+        """If this failed, a worker would report success without the records of a slow leader."""
+        self.begin(nodes=2, partitions=2)
+        self.append(b"slow", partition=1)
+        serve, seen = self.world.on_request, []
+
+        def delay_second_node(link, request):
+            if request.api_key != apis.FETCH or link.address != self.world.nodes[2]:
+                return serve(link, request)
+            link.answer(request, self.world.body(2, request), 0.7)
+            return True
+
+        self.world.on_request = delay_second_node
+        self.result(self.work(seen.append))
+        self.assertEqual([each.value for each in seen], [b"0", b"slow"])
+
+    def test_first_error_survives_the_stop(self):
+        """If this failed, a worker whose handler has failed would report success once it is also told to stop."""
+        self.append(b"1")
+        running = self.work(handler := ManualHandler(), stop=(stop := Event()), concurrency=2, errors=())
+        handler.fail(0, OSError())
+        stop.set()
+        self.world.run(0.2)
+        handler.fail(1, KeyError())
+        self.fails(OSError, running)
+        self.assertEqual(self.outcome(), (0, 0))
+
+    def test_progress_behind_an_unfinished_record_is_committed(self):
+        """If this failed, finished records would be handled again because the committed offset has not moved."""
+        self.append(b"1", b"2")
+        running = self.work(handler := ManualHandler(), concurrency=3, errors=())
+        handler.finish(1)
+        self.run_until(lambda: self.server.offsets)
+        self.world.run(0.1)
+        handler.finish(2)
+        handler.fail(0, OSError())
+        self.fails(OSError, running)
+        seen = []
+        self.result(self.work(seen.append))
+        self.assertEqual([each.offset for each in seen], [0])
+
+    def test_stop_while_a_letter_is_not_stored(self):
+        """If this failed, a record would be committed without its dead letter."""
+        self.begin(delivery_timeout=0.1)
+        self.always(apis.PRODUCE, produced(errors.NOT_ENOUGH_REPLICAS, "stars-dead"))
+        running = self.work(raising(KeyError()), stop=(stop := Event()), stop_timeout=1.5)
+        stop.set()
+        self.result(running)
+        self.assertEqual(self.outcome(), (0, 0))
+
+    def test_reactor_shutdown_waits_for_the_longest_stop_timeout(self):
+        """If this failed, one worker's short stop_timeout would cut off the handlers of another."""
+        self.work(len, group="other", stop_timeout=0, timeout=None)
+        self.work(handler := ManualHandler(), stop_timeout=STOPPED_S)
+        stopped = self.client._host._reactor_stops()
+        self.world.run(STOPPED_S - 1)
+        handler.finish(0)
+        self.result(stopped)
+        self.assertEqual(self.outcome(), (1, 0))
 
 
 class RebalanceTests(GroupCase):

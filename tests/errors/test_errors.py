@@ -123,6 +123,19 @@ class ExceptionTests(SynchronousTestCase):
         self.assertTrue(issubclass(errors.DeliveryUnknown, DeliveryError))
         self.assertTrue(issubclass(errors.RecordTooLarge, ClientError))
 
+    def test_retriable_without_a_kafka_code(self) -> None:
+        """If this failed, a worker would dead-letter records in an outage, or retry an invalid one forever."""
+        transient = "ConnectionLost ConnectionRefused ConnectTimeout NodeSilent NoNodeAvailable RegistryUnavailable"
+        permanent = "InvalidRecord InvalidArgument UndecodableRecord SchemaRefused ClientClosed TransactionUnknown"
+        for names, expected in ((transient, True), (permanent, False)):
+            for name in names.split():
+                self.assertEqual(getattr(errors, name)().retriable, expected, name)
+
+    def test_every_denial_has_one_class(self) -> None:
+        """If this failed, `except NotAuthorised` would miss the denials of one kind of resource."""
+        codes = [code for name, code in vars(numbers).items() if name.endswith("_AUTHORIZATION_FAILED")]
+        self.assertEqual({type(from_kafka(code)) for code in codes}, {errors.NotAuthorised})
+
 
 class AdviceTests(SynchronousTestCase):
     """The remedies of errors and the texts of alerts."""
