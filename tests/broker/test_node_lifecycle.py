@@ -1,14 +1,19 @@
 """A whole simulated node: what it reports, and how it stops in order or after a failure."""
 
+from dataclasses import replace
+from pathlib import Path
 from unittest.mock import Mock
 
 from twisted.internet.defer import ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.monitoring.calls import read_wall_clock
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.services.problems import health_problem
 from nebula.broker.services.service import NodeService
-from nebula.model import NebulaError
+from nebula.broker.trust.secret import generate_next_secret, write_secrets
+from nebula.broker.trust.stage import SecurityStage
+from nebula.model import NebulaError, StartRefused
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.operator import Operator
@@ -23,13 +28,16 @@ class LifecycleCase(SynchronousTestCase):
         self.cluster = cluster = SimulatedCluster(1, self.size)
         self.enterContext(cluster.running())
         for member in cluster.members.values():
-            member.away_s = NEVER
+            member.away_s, member.settings = NEVER, replace(member.settings, **self.settings())
             member.start()
         self.member = cluster.members["n1"]
         self.node, self.feature, self.attached = self.member.node, Mock(wraps=NodeService()), Mock()
         self.node.features.append(self.feature)
         self.node.attached.append(self.attached)
         cluster.wait("all are ready", lambda: all(each.node.ready.called for each in cluster.members.values()))
+
+    def settings(self):
+        return {}
 
     def result(self, awaitable):
         results = []
@@ -107,6 +115,92 @@ class SingleNodeTests(LifecycleCase):
             self.node.upkeep.tick.assert_called_with(self.node.view.caught_up)
             self.assertEqual(self.node.replicas.checkpoint.called, self.node.view.caught_up)
 
+    def closing_steps(self):
+        """Record the steps of a stop that touch the disk or the leaderships."""
+        steps, node = Mock(), self.node
+        for part, name in (
+            (node.broker.shares, "keep_locks"),
+            (node.host, "hand_over"),
+            (node.drain, "sync_cached"),
+            (node.replicas, "close"),
+            (node.data, "release"),
+        ):
+            steps.attach_mock(Mock(wraps=getattr(part, name)), name)
+            self.patch(part, name, getattr(steps, name))
+        self.wait_for_exit()
+        return [name for name, *_arguments in steps.method_calls]
+
+    def test_a_stop_syncs_before_it_releases_the_directory(self):
+        """If this failed, an orderly stop could lose cached writes."""
+        self.member.restart()
+        self.assertEqual(self.closing_steps(), ["keep_locks", "hand_over", "sync_cached", "close", "release"])
+
+    def test_a_failed_disk_gets_no_checkpoints(self):
+        """If this failed, the next start would trust data whose fsync has failed."""
+        self.member.machine.files.excused = True
+        stop = self.node.drain.stop = Mock(wraps=self.node.drain.stop)
+        self.node._disk_failed(OSError("by this test"))
+        self.assertEqual((stop.called, self.node.exit_code), (True, 5))
+        self.assertEqual({"hand_over", "close"}.intersection(self.closing_steps()), set())
+
+    def test_a_node_that_another_cluster_claims(self):
+        """If this failed, a node that founded a second cluster would be ready, or exit with status 0."""
+        self.member.machine.files.excused = True
+        self.node.log = Mock()  # the simulator fails at a logged error
+        claim = self.node.peers.hello() | {"node": "n2", "cluster": "other"}
+        self.assertFalse(self.node.peers.accepts(claim, None))
+        self.assertEqual([each["kind"] for each in self.node.health_checks.all()], ["peer"])
+        self.assertIn("counts it as a member", self.successResultOf(self.node.health.ready())[0])
+        self.assertEqual(self.wait_for_exit()[0], StartRefused.exit_status)
+
+    def test_free_space_resumes_the_replicas(self):
+        """If this failed, a node would reject writes until its restart after its disk was full."""
+        node = self.node
+        node.space.tick, node.replicas.resume, node.membership.assignment.resume = Mock(), Mock(), Mock()
+        self.cluster.wait("the disk is checked", lambda: node.space.tick.called)
+        self.assertEqual((node.replicas.resume.called, node.membership.assignment.resume.called), (True, True))
+
+    def test_only_a_death_in_gossip_counts(self):
+        """If this failed, a mere suspicion would start elections."""
+        self.node.host.gossip_lost = lost = Mock()
+        for name, what in (("n2", "suspect"), ("n3", "dead"), ("n4", "alive")):
+            self.node._gossip_changed(name, what)
+        lost.assert_called_once_with("n3")
+
+    def test_links_and_a_full_disk_reach_the_report(self):
+        """If this failed, other nodes would judge a stop as safe without knowing of these faults."""
+        self.node.fitness.links = Mock(cut=["n2"], overdue=["n3"], statuses={})
+        self.node.space.full = True
+        now = self.successResultOf(self.node.reporter.account("", 0, 0, 0, 0))["now"]
+        self.assertEqual((now["cut"], now["overdue"], now["disk_full"]), (["n2"], ["n3"], True))
+        self.assertTrue(self.node.peers.hello()["full"])
+
+    def test_configured_and_registered_nodes_are_members(self):
+        """If this failed, a node would stop dialling a member that is down for a while."""
+        self.node.settings.peers["n2"] = "127.0.0.2", 1
+        self.assertEqual(list(filter(self.node.peers.is_member, ("n1", "n2", "n3"))), ["n1", "n2"])
+
+
+class SecuredNodeTests(LifecycleCase):
+    def settings(self):
+        secret_file, password_file = self.mktemp(), Path(self.mktemp())
+        write_secrets(secret_file, [generate_next_secret([])])
+        password_file.touch(0o600)
+        password_file.write_text("the chosen password")
+        return {"secret_file": secret_file, "admin_password_file": str(password_file), "client_tls": "off"}
+
+    def test_every_part_is_secured(self):
+        """If this failed, links or gossip would stay open, or admin would not get the operator's password."""
+        node = self.node
+        self.assertEqual((node.peers.trust.stage, node.peers.hello()["secured"]), (SecurityStage.CLOSED,) * 2)
+        self.assertIn("token has expired", node.peers.invited({"id": "a", "secret": "b", "node": "n2"})["error"])
+        node.gossip.cluster.receive = Mock()
+        node.gossip.datagramReceived(b"plain", ("127.0.0.2", 1))
+        node.gossip.cluster.receive.assert_not_called()
+        self.assertEqual(node.gossip.cluster.cluster, node.identity.cluster)
+        self.cluster.run_for(0.5)
+        self.assertTrue(node.broker.authenticator.first_with(["the chosen password"]))
+
 
 class HandoverTests(LifecycleCase):
     size = 3
@@ -119,3 +213,12 @@ class HandoverTests(LifecycleCase):
         leader.restart()
         self.wait_for_exit()
         self.assertEqual(led_at_the_end, [False])
+
+    def test_a_wrong_clock_is_outvoted(self):
+        """If this failed, a node's parts would expire data by the clock of its own machine."""
+        self.cluster.wait("both peers have voted", lambda: len(self.node.clock.ahead_s()) == 3)
+        before = self.node.wall_ms()
+        self.member.machine.wrong_by = 86_400
+        self.assertApproximates(self.node.broker.wall_ms(), before, 1000)
+        own = self.successResultOf(self.node.calls.ask("n1", read_wall_clock))
+        self.assertApproximates(own, before / 1000 + 86_400, 1)

@@ -7,6 +7,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.settings import NodeSettings, allowed_origins, load_settings
 from nebula.broker.start_checks import start_checks, tier_bucket
+from nebula.broker.trust.secret import generate_next_secret, write_secrets
+from nebula.buckets import InvalidBucket
 from nebula.model import StartRefused
 
 TIER = "quick"
@@ -114,3 +116,11 @@ class StartCheckTests(SynchronousTestCase):
         system = Mock(bucket=lambda *arguments: arguments)
         self.assertEqual(tier_bucket(load(tier="s3://b", tier_keys_file="keys"), system), ("s3://b", "keys", False))
         self.assertEqual(tier_bucket(load(tier="s3://b", tier_role=True), system), ("s3://b", None, True))
+
+    def test_contradicting_settings_are_found(self):
+        """If this failed, `nebula config check` would accept settings with which no node starts."""
+        path = self.mktemp()
+        write_secrets(path, [generate_next_secret([])])
+        self.assertRaisesRegex(StartRefused, "--insecure", self.check, secret_file=path, insecure=True)
+        system = Mock(bucket=Mock(side_effect=InvalidBucket("no bucket")))
+        self.assertRaises(StartRefused, tier_bucket, load(tier="s3://", tier_role=True), system)

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member, Status
+from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member, Status, cluster
 from nebula.gossip.member import MAX_NUMBER, Claim, Scalar, check_member, encode_meta
 from nebula.gossip.messages import QUESTION_SIZE, Datagram, DatagramKind, decode, encode
 from nebula.model import DecodeError
@@ -192,6 +192,69 @@ class Proved(SynchronousTestCase):
         """Broken: a caller that does not fetch lets the queue grow with every datagram."""
         node = make_node()
         ping = encode(Datagram(kind=DatagramKind.PING, cluster="c", sender="n2")).ljust(QUESTION_SIZE, b"\0")
-        for _ in range(5000):
+        self.patch(cluster, "MAX_OUTGOING", 40)
+        for _ in range(50):
             node.receive(ping, STRANGER, 0.0)
-        self.assertEqual(len(node.outgoing()), 4096)
+        self.assertEqual(len(node.outgoing()), 40)
+
+    def tell(self, node, kind, *claims, **changes):
+        """Deliver a datagram of n2, which has proved its address, and return the members' statuses."""
+        message = Datagram(kind=kind, cluster="c", sender="n2", echo=acquaint(node, PEER, "n2").cookie, claims=claims)
+        node.receive(encode(replace(message, **changes)), PEER, 0.0)
+        return {name: each.status for name, each in node.members().items()}
+
+    def test_whose_claims_are_believed(self):
+        """If this failed, a node outside the cluster could change the list of members."""
+        both = [Claim(Member(name, "i", *PEER), Status.ALIVE, 1) for name in ("n2", "n3")]
+        for changes, expected in (
+            ({}, "n1 n2 n3"),
+            ({"cluster": ""}, "n1 n2"),
+            ({"cluster": "cc"}, "n1"),
+            ({"echo": 2}, "n1"),
+            ({"sender": "n1"}, "n1"),
+            ({"target": "n9"}, "n1"),
+        ):
+            self.assertEqual(" ".join(self.tell(make_node(), DatagramKind.PING, *both, **changes)), expected, changes)
+
+    def test_a_new_node_listens_to_one_cluster(self):
+        """If this failed, a node without a cluster would merge the members of two."""
+        node = GossipCluster(Member("n1", "i1", "127.0.0.1", 1), "", [], random.Random(1), 0.0)
+        for name in ("c", "other"):
+            self.tell(node, DatagramKind.GOSSIP, Claim(Member(name, "i", *PEER), Status.ALIVE, 1), cluster=name)
+        self.assertEqual(list(node.members()), ["n1", "c"])
+        node.set_cluster("other")
+        self.assertEqual(list(node.members()), ["n1"])
+
+    def test_a_death_in_a_pulled_state_is_a_suspicion(self):
+        """If this failed, the end of a network partition would declare running members dead."""
+        alive = Claim(Member("n3", "i", *PEER), Status.ALIVE, 1)
+        dead = replace(alive, status=Status.DEAD)
+        self.assertNotIn("n3", self.tell(make_node(), DatagramKind.STATE, dead))
+        for kind, expected in ((DatagramKind.STATE, "suspect"), (DatagramKind.GOSSIP, "dead")):
+            self.assertEqual(self.tell(make_node(), kind, alive, dead)["n3"], expected)
+
+    def test_which_claims_are_refuted(self):
+        """If this failed, a wrong claim about this node would stand, or a correct one would be refuted for ever."""
+        for status, number, port, expected in (
+            (Status.ALIVE, 10, 1, 10),
+            (Status.ALIVE, 10, 2, 11),
+            (Status.SUSPECT, 10, 1, 11),
+            (Status.DEAD, 9, 1, 10),
+            (Status.DEAD, MAX_NUMBER, 1, 10),
+        ):
+            node = make_node()
+            self.tell(node, DatagramKind.GOSSIP, Claim(replace(node.members()["n1"].member, port=port), status, number))
+            self.assertEqual(node.members()["n1"].number, expected)
+
+    def test_only_the_probed_member_acknowledges(self):
+        """If this failed, a dead member would stay alive when another node takes its address."""
+        for sender, moves, expected in (("n2", False, "alive"), ("n9", False, "suspect"), ("n9", True, "alive")):
+            node, member = make_node(), Member("n2", "i", *PEER)
+            self.tell(node, DatagramKind.GOSSIP, Claim(member, Status.ALIVE, 1))
+            node.tick(0.0)
+            (ping,) = [each for data, _to in node.outgoing() if (each := decode(data)).kind is DatagramKind.PING]
+            self.tell(node, DatagramKind.ACK, nonce=ping.nonce, sender=sender, proved=True)
+            if moves:
+                self.tell(node, DatagramKind.GOSSIP, Claim(replace(member, port=3), Status.ALIVE, 2))
+            node.tick(0.5)
+            self.assertEqual(node.members()["n2"].status, expected)

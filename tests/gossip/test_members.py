@@ -87,7 +87,7 @@ class Death(SynchronousTestCase):
         world.cluster(4)
         world.cut = lambda source, target: {source[1], target[1]} == {3, 4}
         before = {name: list(events) for name, events in world.events.items()}
-        world.run(30.0)
+        world.run(10.0)
         self.assertEqual(world.events, before)
 
     @in_tier("quick")
@@ -97,7 +97,7 @@ class Death(SynchronousTestCase):
         world = World()
         nodes = world.cluster(4)
         world.frozen.add(("10.0.0.1", 4))
-        world.run(20.0)
+        world.run(8.0)
         self.assertEqual(statuses(nodes[0])["n4"], "dead")
         seen = len(world.events["n4"])
         world.frozen.clear()

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+from unittest import mock
 
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.gossip.seal import SILENCE, WINDOW, HeardSender, Seal
+from nebula.gossip.seal import NONCE, SILENCE, WINDOW, HeardSender, Seal
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -35,12 +37,14 @@ class SealTests(SynchronousTestCase):
         self.assertEqual(theirs.open(sealed, 0.0), b"n3 is dead")
 
     @given(st.binary(max_size=200))
+    @in_tier("gate")
     def test_anything(self, data: bytes) -> None:
         """Broken: a datagram of a stranger ends the receiver with an exception."""
         for head in (b"", seal("n1").close(b"")[:8]):
             self.assertIsNone(seal("n2").open(head + data, 0.0))
 
     @given(st.lists(st.integers(0, 3 * WINDOW), max_size=200))
+    @in_tier("gate")
     def test_each_opens_once(self, order: list[int]) -> None:
         """Broken: a recorded datagram is believed again, or one that was overtaken by a few others is lost."""
         mine, theirs = seal("n1"), seal("n2")
@@ -76,3 +80,46 @@ class SealTests(SynchronousTestCase):
             second.use(theirs)
             self.assertEqual(second.open(first.close(b"x"), 0.0), b"x")
             self.assertEqual(first.open(second.close(b"y"), 0.0), b"y")
+
+    def test_silence_counts_from_the_last_accepted_datagram(self):
+        """If this failed, an earlier process would be believed while its successor is still sending."""
+        receiver, earlier, current = seal("n2"), seal("n1", began=100), seal("n1", began=200)
+        for now in (0, 100):
+            self.assertEqual(receiver.open(last := current.close(b"new"), now), b"new")
+        for refused in (last, earlier.close(b"old")):
+            self.assertIsNone(receiver.open(refused, 100 + SILENCE))
+        self.assertEqual(receiver.open(earlier.close(b"old"), 101 + SILENCE), b"old")
+
+    def test_the_edges_of_the_window(self):
+        """If this failed, a datagram would be accepted twice, or a late one within the window would be lost."""
+        sender, receiver = seal("n1"), seal("n2")
+        sealed = [sender.close(b"x") for _ in range(WINDOW + 4)]
+        order = [0, 0, 3, 0, 3, 1, 1, WINDOW + 2, 2, 3, WINDOW + 3, 4, 4]
+        opened = [number for at, number in enumerate(order) if receiver.open(sealed[number], 2 * SILENCE * at)]
+        self.assertEqual(opened, [0, 3, 1, WINDOW + 2, WINDOW + 3, 4])
+
+    def test_an_earlier_process_with_a_higher_count(self):
+        """If this failed, old datagrams would be accepted after their sender's restart."""
+        receiver, earlier = seal("n2"), seal("n1", began=99)
+        receiver.open(seal("n1").close(b"new"), 0)
+        self.assertEqual([receiver.open(earlier.close(b"old"), 0) for _ in range(3)], [None] * 3)
+
+    def test_the_longest_silent_sender_is_forgotten(self):
+        """If this failed, datagrams of an active sender would be accepted twice when the table is full."""
+        self.enterContext(mock.patch("nebula.gossip.seal.MAX_SENDERS", 2))
+        receiver, senders, last = seal("n2"), {name: seal(name) for name in "abc"}, {}
+        for name in "abac":
+            last[name] = senders[name].close(b"x")
+            self.assertEqual(receiver.open(last[name], 0), b"x")
+        self.assertEqual([receiver.open(last[name], 0) for name in "acb"], [None, None, b"x"])
+
+    def test_a_removed_key_opens_nothing(self):
+        """If this failed, an expelled node could still gossip after a rotation."""
+        receiver = seal("n2", NEW, OLD)
+        receiver.use([NEW])
+        self.assertIsNone(receiver.open(seal("n1", OLD, NEW).close(b"x"), 0))
+
+    def test_nonces_differ(self):
+        """If this failed, a nonce would be reused, which breaks AES-GCM."""
+        sender = seal("n1")
+        self.assertNotEqual(*(sender.close(b"x")[: 8 + NONCE] for _ in range(2)))

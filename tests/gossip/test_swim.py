@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.gossip import MAX_DATAGRAM, GossipCluster, Member
 from nebula.gossip.failure_detection import Table
 from nebula.gossip.member import Claim, Status
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -92,6 +93,7 @@ class SwimTests(SynchronousTestCase):
         self.assertEqual(net.seen(0, "n2"), "left")
 
     @given(st.binary(max_size=1500))
+    @in_tier("gate")
     def test_hostile_datagrams(self, data: bytes) -> None:
         """If this failed, one datagram could crash a node (scenario 78)."""
         net = Net(1)
@@ -118,3 +120,60 @@ class TableTests(SynchronousTestCase):
             self.assertFalse(table.apply(Claim(Member("n9", "i", "h", 1), status, 3), 0.0))
         self.assertEqual((len(table), news), (0, []))
         self.assertTrue(table.apply(Claim(Member("n9", "i", "h", 1), Status.ALIVE, 4), 0.0))
+
+    def table(self):
+        """A full table of the live members a to d. A suspicion lasts from 1 to 2 seconds."""
+        table = Table(4, 1.0, 2.0, lambda _claim: None)
+        for name in "abcd":
+            table.apply(self.claim(name, Status.ALIVE), 0)
+        return table
+
+    def claim(self, name, status, number=5, by="", port=1):
+        return Claim(Member(name, "i", "h", port), status, number, by)
+
+    def test_only_independent_confirmations_shorten_a_suspicion(self):
+        """If this failed, one node's repeated or outdated suspicion would declare a member dead early."""
+        for others, number, deadline in (("bb", 5, 2), ("cd", 4, 2), (["", ""], 5, 2), ("c", 5, 1.37), ("cd", 5, 1)):
+            table = self.table()
+            table.apply(self.claim("a", Status.SUSPECT, by="b"), 0)
+            for name in others:
+                table.apply(self.claim("a", Status.SUSPECT, number, name), 0.5)
+            for now, status in ((deadline - 0.01, Status.SUSPECT), (deadline, Status.DEAD)):
+                table.expire(now, 60, 6)
+                self.assertEqual(table.get("a").status, status, others)
+
+    def test_a_refutation_or_a_pause_prevents_a_death(self):
+        """If this failed, a running member would be declared dead."""
+        table = self.table()
+        for name, number in (("a", 6), ("b", 5)):
+            table.apply(self.claim(name, Status.SUSPECT), 0)
+            table.apply(self.claim(name, Status.ALIVE, number), 0)
+        table.shift(10)
+        for now, expected in ((11, ["alive", "suspect"]), (12, ["alive", "dead"])):
+            table.expire(now, 60, 6)
+            self.assertEqual([table.get(name).status for name in "ab"], expected)
+
+    def test_how_long_former_members_are_kept(self):
+        """If this failed, old news could revive a member that was forgotten too early."""
+        table = self.table()
+        table.apply(self.claim("a", Status.DEAD), 90)
+        table.apply(self.claim("b", Status.LEFT), 90)
+        table.shift(10)
+        self.assertEqual([table.expire(100 + age, 60, 6) for age in (6, 7, 60, 61)], [[], ["b"], [], ["a"]])
+
+    def test_a_full_table_drops_only_the_longest_dead(self):
+        """If this failed, new members would displace live ones, or the table would grow without limit."""
+        table = self.table()
+        for now, name in enumerate("cb", 1):
+            table.apply(self.claim(name, Status.DEAD), now)
+        table.apply(self.claim("a", Status.SUSPECT), 0)
+        for name, expected in (("e", "abde"), ("f", "adef"), ("g", "adef")):
+            table.apply(self.claim(name, Status.ALIVE), 3)
+            self.assertEqual("".join(table.states()), expected)
+
+    def test_only_a_higher_number_moves_a_member(self):
+        """If this failed, another node's suspicion could change a member's address."""
+        table = self.table()
+        for number, port in ((5, 1), (6, 2)):
+            table.apply(self.claim("a", Status.SUSPECT, number, port=2), 0)
+            self.assertEqual(table.get("a").member.port, port)

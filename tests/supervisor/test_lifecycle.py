@@ -99,6 +99,21 @@ class LifecycleTests(SynchronousTestCase):
         self.system.say("1", "READY=1")
         self.assertNotIn("READY", self.notified)
 
+    def test_a_restart_leaves_no_kill_timer(self):
+        """If this failed, a worker node that stopped in time would be killed after its restart."""
+        self.system.say("1", "READY=1")
+        self.machine.restart()
+        self.system.end("1", 0)
+        self.system.advance(STOP_S)
+        self.assertEqual(self.system.signals, [("1", "TERM")])
+
+    def test_a_stop_during_a_restart_starts_nothing(self):
+        """If this failed, a worker node would be started while its machine stops."""
+        self.machine.restart()
+        self.machine.stopService()
+        self.system.end("1", 0)
+        self.assertEqual(list(self.system.running), ["2"])
+
 
 class WorkerNodeTests(SynchronousTestCase):
     def test_notices_are_lines_in_the_pipe(self):

@@ -10,7 +10,14 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
-from nebula.broker.calls.errors import CallTimedOut, PeerGone, UnknownPeerCall, describe_failure, read_failure
+from nebula.broker.calls.errors import (
+    CallTimedOut,
+    OtherTerm,
+    PeerGone,
+    UnknownPeerCall,
+    describe_failure,
+    read_failure,
+)
 from nebula.broker.calls.transport_calls import call_in_term
 from nebula.cluster.admission import RecordsRefused
 from nebula.errors.client import ClientError, TimedOut
@@ -130,3 +137,15 @@ class PeerCallsTests(SynchronousTestCase):
         self.assertEqual(
             self.successResultOf(calls.ask_in_term("n1", 1, 1, call_in_term, 1, 2, "name", None)), (1, 2, "name", None)
         )
+
+    def test_a_call_is_served_from_its_level_on(self):
+        """If this failed, peers at exactly a call's level would get requests without term fencing."""
+        for above, method in ((-1, "append"), (0, "in_term"), (1, "in_term")):
+            calls = calls_through(self.send, level=call_in_term.since + above)
+            calls.ask_in_term("n2", 5, 3, append, "x").addErrback(str)
+            self.assertEqual((calls.is_served_by("n2", call_in_term), self.sent[-1][0]), (above >= 0, method))
+
+    def test_another_term_is_a_refusal(self):
+        """If this failed, a call that a former leader refused would have an unknown outcome, and not be retried."""
+        call_in_term.serve(self.nodes["n2"], lambda *_: fail(OtherTerm("term 4")))
+        self.failureResultOf(self.calls.ask_in_term("n2", 5, 3, append, "x"), OtherTerm)

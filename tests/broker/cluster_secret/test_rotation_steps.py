@@ -135,3 +135,31 @@ class RotationStepTests(SynchronousTestCase):
         order = RotationOrder("n1", self.rotation, self.calls, set().__contains__, Clock(), self.fail)
         self.failureResultOf(order.run(NEW, ["n2"], ["n2"]), ConfigRefused)
         self.assertEqual(self.secrets, (OLD,))
+
+    def test_concurrent_expulsions_add_up(self):
+        """If this failed, a node that one of two orders expels would get the new secret, or know it already."""
+        self.rotation.begin(NEW, ["n3"])
+        self.hear("n2", ACCEPTS, NEWER, ["n4"])
+        self.assertEqual((self.rotation.expelled, self.rotation.new.number), ({"n3", "n4"}, NEWER.number + 1))
+
+    def test_earlier_expulsions_count_against_the_quorum(self):
+        """If this failed, two orders together would expel the majority."""
+        self.rotation.begin(NEW, ["n3"])
+        order = RotationOrder("n1", self.rotation, self.calls, set().__contains__, Clock(), self.fail)
+        self.failureResultOf(order.run(NEWER, self.others, ["n2"]), ConfigRefused)
+
+    def test_an_expulsion_ends_with_its_rotation(self):
+        """If this failed, a node that has joined again would be left out of the next rotation."""
+        self.hear("n2", DONE, expelled=["n3"])
+        self.assertEqual(self.hear("n2", DONE, NEWER), ACCEPTS)
+        self.assertIn("n3", self.rotation.waits())
+
+    def test_a_second_rotation_keeps_all_accepted_secrets(self):
+        """If this failed, a peer that already uses the first new secret would be locked out."""
+        self.rotation.begin(NEW)
+        self.rotation.begin(NEWER)
+        self.assertEqual(self.rotation.obstacle(), "")
+        self.assertEqual(read_secrets(self.path), (OLD, NEW, NEWER))
+        for name in self.others:
+            self.hear(name, ACCEPTS, NEWER)
+        self.assertEqual(self.secrets, (NEWER, OLD, NEW))

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
@@ -18,7 +19,7 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.services.operations import OrderRequest
 from nebula.broker.settings import NodeSettings
-from nebula.broker.trust.secret import Secret, admin_password, write_secrets
+from nebula.broker.trust.secret import Secret, admin_password, generate_next_secret, write_secrets
 from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import digest_of
 from nebula.cluster.state import ClusterState
@@ -305,3 +306,36 @@ class NewSecretTests(SecuredCase):
             self.assertEqual(
                 (bool(self.clients.connections.closed), self.clients.close_all.called), (expected, expected)
             )
+
+    def test_the_last_step_of_a_rotation(self):
+        """If this failed, the old secret would still be accepted, because the one in use has not changed."""
+        self.start()
+        self.use(OLD, NEW)
+        self.assertEqual(self.password, admin_password(OLD))
+        self.use(NEW, OLD)
+        self.peers.recheck_trust = lambda: self.sent.append(self.trust.secrets)
+        self.use(NEW)
+        self.assertEqual(self.sent, [(NEW,)])
+
+    def test_the_first_password_follows_two_rotations(self):
+        """If this failed, the password of an old secret would stay valid."""
+        self.start()
+        for self.leader, secret in (("n2", NEW), ("n1", generate_next_secret([9]))):
+            self.use(secret)
+        self.assertEqual(self.password, admin_password(secret))
+
+    def test_a_restart_keeps_the_cluster_closed(self):
+        """If this failed, a secured node would accept plaintext after a restart."""
+        self.start()
+        self.identity.cluster = "c"
+        settings = NodeSettings(node="n1", secret_file=self.path, client_ca="ca.pem")
+        write_secrets(self.path, [NEW, OLD])
+        trust, password = secure_start(settings, self.identity, self.listeners)
+        self.assertEqual((trust.stage, password), (CLOSED, admin_password(NEW)))
+        self.listeners.secure.assert_called_with((NEW, OLD), settings.host, "ca.pem", plain_too=False, kept=mock.ANY)
+
+    def test_no_rotation_before_the_last_stage(self):
+        """If this failed, the new secret could travel over a plaintext link."""
+        self.start()
+        self.trust.stage = SPEAKS
+        self.assertIn("still being secured", self.refusal("rotate", "", NEW.reveal()))

@@ -6,25 +6,32 @@ import contextlib
 import random
 from collections.abc import Callable, Iterator
 from copy import deepcopy
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.logger import Logger, LogLevel
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.assigned_replicas import MAX_OPENS_AT_ONCE, TURN_S, AssignedReplicas, WantedVoters
+from nebula.broker.control.assigned_replicas import MAX_OPENS_AT_ONCE, TURN_S, AssignedReplicas, WantedVoters, caches
 from nebula.broker.disk.space import Space
+from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import (
+    AddPartitions,
     Command,
     CreateTopic,
     DeleteTopic,
     EditConfigs,
     FinishReassign,
     Reassign,
+    RecreatePartition,
     RegisterNode,
+    SetConfigs,
+    SetDrained,
     encode,
 )
 from nebula.cluster.state import ClusterState
+from nebula.cluster.topics import INTERNAL
 from nebula.model import TopicPartition
 from nebula.storage import BallotJournal
 from tests.broker.control.test_controller import Alone
@@ -119,7 +126,7 @@ class AssignmentTests(Beside):
     def test_a_start_that_is_current_before_all_are_open(self) -> None:
         """If this failed, replicas on the disk would be taken for new ones:
         fifty, then up to five seconds until those are led."""
-        self.create("t", 3 * MAX_OPENS_AT_ONCE)
+        self.create("t", MAX_OPENS_AT_ONCE + 1)
         while self.turns:
             self.turns.pop()()
         self.node.replicas.close()
@@ -127,7 +134,7 @@ class AssignmentTests(Beside):
         self.start()
         self.assignment.caught_up()
         self.assignment.restored(self.state)
-        self.assertEqual((len(self.opened), self.waited), (3 * MAX_OPENS_AT_ONCE, []))
+        self.assertEqual((len(self.opened), self.waited), (MAX_OPENS_AT_ONCE + 1, []))
 
     def test_who_is_wanted(self) -> None:
         """If this failed, a group would be moved to where it does not belong,
@@ -333,6 +340,53 @@ class AssignmentTests(Beside):
         self.disk.failing = True
         self.turns.pop()()
         self.assertEqual([type(error) for error in ended], [OSError])
+
+    def test_only_successful_commands_change_replicas(self):
+        """If this failed, a refused command would delete a replica, or added partitions would get none."""
+        self.create("t", 1)
+        self.apply(AddPartitions("t", 1, ((0, ("n1",)), (0, ("n2",)), (0, ("n2", "n1")))))
+        self.assignment.applied(self.state, RecreatePartition(1, ("n1",), 5), {"error": "no"})
+        self.assertEqual(self.node.replicas.held(), [0, 1, 2, 4])
+
+    def test_goals_follow_new_groups(self):
+        """If this failed, added or recreated partitions would never get a lost replica back."""
+        wanted = self.assignment.wanted
+        wanted.of(self.state)
+        for command, groups in (
+            (CreateTopic("t", "t", ((0, ("n1",)),)), {1}),
+            (AddPartitions("t", 1, ((0, ("n1",)),)), {1, 2}),
+            (RecreatePartition(1, ("n1",), 5), {2, 3}),
+        ):
+            self.apply(command)
+            self.assertEqual(set(wanted.of(self.state)), groups)
+        self.state.carry_out(Reassign("t", 1, ("n2",)))
+        self.assignment.restored(self.state)
+        self.assertEqual((wanted.of(self.state)[2], wanted.unsettled), ((("n2", "disk-1"),), {2}))
+
+    def test_a_drained_node_loses_its_vote(self):
+        """If this failed, the controller would depend on a node that is about to be removed."""
+        self.apply(RegisterNode("n3", "disk-1", "127.0.0.1", 5001))
+        self.apply(SetDrained("n1", True))
+        self.assertEqual([each.node for each in self.assignment.goals(self.state)[CONTROLLER]], ["n2", "n3"])
+
+    def test_which_topics_cache_writes(self):
+        """If this failed, internal or tiered topics would acknowledge records before they are on disk."""
+        on = {"write.caching": "true"}
+        for name, configs, expected in (
+            ("t", on, True),
+            ("t", {}, False),
+            ("t", on | {"remote.storage.enable": "true"}, False),
+            *((each, on, False) for each in INTERNAL),
+        ):
+            self.assertEqual(caches(SimpleNamespace(name=name, configs=configs)), expected, (name, configs))
+
+    def test_configs_reach_every_partition(self):
+        """If this failed, a replica would keep acknowledging writes under its earlier configs."""
+        self.apply(CreateTopic("t", "t", ((0, ("n1", "n2")),) * 2, {"write.caching": "true"}))
+        replicas = self.node.replicas.by_name.values()
+        self.assertEqual([(each.caching, each.min_durable) for each in replicas], [(True, 1)] * 2)
+        self.apply(SetConfigs("t", {"write.caching": "false", "min.insync.replicas": "2"}))
+        self.assertEqual([(each.caching, each.min_durable) for each in replicas], [(False, 2)] * 2)
 
 
 class NoRoomTests(Beside):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.view import UNREACHABLE_S, UnreachableNodes
@@ -31,3 +32,12 @@ class AwayNodesTests(SynchronousTestCase):
         self.assertEqual(after(1), [])
         there.remove("n3")
         self.assertEqual((after(1), after(UNREACHABLE_S)), ([], ["n3"]))
+
+    def test_half_of_the_nodes_hide_nobody(self):
+        """If this failed, a node without a majority would hide the working nodes from its clients."""
+        for registered, expected in (("abcd", False), ("abcde", True)):
+            clock = Clock()
+            absence = UnreachableNodes(clock.seconds, lambda name: name not in "ab")
+            absence.tick(registered)
+            clock.advance(UNREACHABLE_S)
+            self.assertEqual("a" in absence, expected)

@@ -105,3 +105,10 @@ class PeerCheckTests(SynchronousTestCase):
         self.assertNoResult(done)
         self.clock.advance(DECISION_S)
         self.successResultOf(done)
+
+    def test_the_highest_offset_counts(self):
+        """If this failed, a lagging peer's response would hide a topic that a client has already seen."""
+        self.peer_check.wait()
+        for call, offset in zip(self.calls, (7, 5), strict=True):
+            call.callback(offset)
+        self.assertEqual(self.peer_check.decided, 7)

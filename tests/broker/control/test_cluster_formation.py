@@ -4,14 +4,23 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.cluster_formation import ClusterFormation, FormationDecision, FormationStep, decide_formation
+from nebula.broker.control.cluster_formation import (
+    ClusterFormation,
+    FormationDecision,
+    FormationStep,
+    build_hello,
+    decide_formation,
+)
 from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.environment import Hello
-from nebula.levels import FIRST, NEWEST, SECOND, Level
+from nebula.broker.trust.stage import SecurityStage
+from nebula.levels import FIRST, NEWEST, SECOND, THIRD, Level
 from nebula.model import Voter
 from tests.support.simulator.disk import SimulatedDisk
 
@@ -117,6 +126,22 @@ class ClusterFormationTests(SynchronousTestCase):
         self.hellos = {"n2": hello("n2", cluster="c", voters=[["n2", "disk-n2"]])}
         self.assertTrue(self.formation.tick())
         self.assertEqual((self.identity.cluster, self.identity.voters), ("c", ()))
+
+    def test_the_hello_has_the_current_state(self):
+        """If this failed, peers would misjudge this node's level, disk or security stage."""
+        self.identity.adopt("c", (self.identity.me,), SECOND)
+        self.identity.reach(THIRD)
+        self.identity.reach(FIRST)
+        addresses = SimpleNamespace(raft_address=("h", 6), gossip=("h", 5))
+        said = build_hello(self.identity, THREE, addresses, Mock(stage=SecurityStage.READY), Mock(full=True))
+        expected = {"level": NEWEST, "founded": SECOND, "finalized": THIRD, "full": True, "port": 5, "raft": 6}
+        self.assertEqual(said, said | expected | {"secured": SecurityStage.READY, "run": self.identity.run})
+        self.assertEqual(build_hello(self.identity, THREE, addresses)["secured"], SecurityStage.OPEN)
+
+    def test_a_peer_with_more_peers_prevents_founding(self):
+        """If this failed, nodes with overlapping --peers could found two clusters."""
+        self.hellos = {"n2": hello("n2"), "n3": hello("n3", THREE | {"n0"})}
+        self.assertFalse(self.formation.tick())
 
 
 class WithoutPeersTests(SynchronousTestCase):

@@ -2,6 +2,7 @@
 
 from functools import partial
 from types import SimpleNamespace
+from typing import get_args
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
@@ -23,9 +24,22 @@ from nebula.broker.control.registration import Registration
 from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.broker.control.view import CURRENT_S
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.cluster.commands import DeleteTopic, FinishReassign, Reassign, RegisterNode, SetConfigs, encode
+from nebula.cluster.access.tokens import RevokeJoinToken, TokenCommand
+from nebula.cluster.access.users import DropCredential, UserCommand
+from nebula.cluster.commands import (
+    CreateTopic,
+    DeleteTopic,
+    EditConfigs,
+    FinishReassign,
+    Reassign,
+    RegisterNode,
+    SetConfigs,
+    SetDrained,
+    encode,
+)
+from nebula.cluster.mirrors import PromoteMirror
 from nebula.cluster.state import ClusterState
-from nebula.levels import NEWEST
+from nebula.levels import NEWEST, PROPAGATION
 from nebula.model import NebulaError, NotLeading, Voter
 from tests.broker.control.test_view import ViewTestCase
 from tests.support.simulator.broker import ManualBroker
@@ -84,6 +98,40 @@ class ConfirmationTests(ViewTestCase):
             (self.view.up(), self.view.live_leader(1), self.view.unwritable_disks()),
             ({"n1": "i", "n2": "i"}, ("n2", 3), {"n2"}),
         )
+
+    def test_changed_credentials_are_announced(self):
+        """If this failed, sessions would survive the removal of their password or token."""
+        self.view.listen(listener := Mock())
+        for count, kind in enumerate(get_args(UserCommand | TokenCommand), 1):
+            self.view.applied(Mock(kind), {})
+            self.assertEqual(listener.credentials_changed.call_count, count)
+
+    def test_a_snapshot_with_a_recreated_topic(self):
+        """If this failed, a deleted topic's offsets would apply to a new topic of its name."""
+        before = ClusterState.decode(self.state.encode())
+        for command in (DeleteTopic("a"), CreateTopic("a", "c" * 32, ((0, ("n1",)),))):
+            self.state.carry_out(command)
+        self.view.restored(before)
+        self.assertEqual(self.heard.take(), ["a deleted", "all"])
+
+    def test_finalized_levels(self):
+        """If this failed, a feature would be used one level too early or too late."""
+        self.state.level = 5
+        self.assertEqual([self.view.finalized(level) for level in (4, 5, 6)], [True, True, False])
+
+    def test_only_a_newer_leader_behind_a_cut_replaces_the_known_one(self):
+        """If this failed, clients would be sent to a former leader."""
+        self.view.hinted([(1, 5, "n3")])
+        for term, self.view.behind_cut_links, expected in ((4, (), "n2"), (5, {"n3"}, "n2"), (4, {"n3"}, "n3")):
+            self.host.replicas.groups[1] = SimpleNamespace(leader=Voter("n2", "i"), term=term)
+            self.assertEqual(self.view.leader(1)[0], expected)
+
+    def test_full_disks_are_unwritable(self):
+        """If this failed, leaderships would move to a node whose disk is full."""
+        self.links.hellos = {"n2": {"full": True}, "n3": {"full": False}, "n4": {}}.copy
+        self.view.hung_disks = frozenset({"n5"})
+        self.patch(self.host.drain.space, "full", True)
+        self.assertEqual(self.view.unwritable_disks(), {"n1", "n2", "n5"})
 
 
 class ReadinessTests(SynchronousTestCase):
@@ -243,3 +291,44 @@ class PeerCallTests(SynchronousTestCase):
         for each in founders[1:]:
             state.carry_out(RegisterNode(*each, "h", 1))
         self.assertEqual(assignment.goals(state)[CONTROLLER], founders)
+
+    def test_a_leader_that_has_not_applied_its_log_releases_nothing(self):
+        """If this failed, a replica would be deleted although a committed command has reassigned it back."""
+        self.controller.applied -= 1
+        self.failureResultOf(self.ask(find_departed_replicas, "n2", [1]), ControllerUnreachable)
+        point = self.controller.read_point()
+        self.controller.committed = lambda _commit: None
+        self.node.run()
+        self.assertEqual(self.successResultOf(point), self.controller.applied + 1)
+
+    def test_which_commands_wait_for_the_other_nodes(self):
+        """If this failed, a revoked access would be acknowledged while other nodes still allow it."""
+        self.controller.propagation = Mock(wait=lambda _offset: Deferred())
+        self.controller.state.level = PROPAGATION
+        for command, waits in (
+            (DropCredential("ann", "SCRAM-SHA-256"), True),
+            (RevokeJoinToken("id"), True),
+            (EditConfigs("topic", "t", ()), True),
+            (SetDrained("n1", False), True),
+            (PromoteMirror("m"), True),
+            (DeleteTopic("t"), False),
+        ):
+            done = self.controller.submit(command)
+            self.node.run()
+            self.assertEqual(done.called, not waits, command)
+
+    def test_learners_must_apply_a_change_too(self):
+        """If this failed, a change would be acknowledged before the nodes without a vote enforce it."""
+        for name in ("n2", "n3", "n4"):
+            self.node.meet(name)
+        voter, learner, dead = (Voter(*each) for each in self.node.others.items())
+        self.node.died("n4")
+        replica = Mock(members=Mock(voters=(voter, dead), learners=(learner,)))
+        self.assertEqual(self.node.membership._live_followers(replica), ["n2", "n3"])
+
+    def test_only_led_partitions_are_announced(self):
+        """If this failed, clients would be sent to a follower."""
+        self.node.replicas.groups[1].step_down()
+        self.node.call = Mock(return_value=Deferred())
+        self.node.membership.announcements.announce_all("n2")
+        self.assertEqual([row[0] for row in self.node.call.call_args.args[2]], [CONTROLLER])

@@ -1,17 +1,33 @@
 """Commands of a node that does not lead the controller, and a member's reactions to failures."""
 
 from types import SimpleNamespace
+from unittest import mock
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import OtherTerm, PeerGone
+from nebula.broker.control import cluster_formation
 from nebula.broker.control.calls import ControllerUnreachable, report_unregistered
 from nebula.broker.control.cluster_formation import LISTEN_S
 from nebula.broker.control.controller import Controller
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.lone_replicas import LoneReplicas
+from nebula.broker.control.replica_mover import ReplicaMover
+from nebula.broker.control.replica_removal import ReplicaRemoval
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.cluster.commands import DeleteTopic, FinishReassign, Reassign, RecordBackup, UnregisterNode
+from nebula.cluster.commands import (
+    DeleteTopic,
+    FinalizeLevel,
+    FinishReassign,
+    Reassign,
+    RecordBackup,
+    RegisterNode,
+    UnregisterNode,
+)
+from nebula.cluster.state import ClusterState
+from nebula.levels import FOURTH, NUMBERED_CALLS, THIRD
 from nebula.model import START, DecodeError, NotLeading, Voter
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -57,6 +73,20 @@ class ForwardingTests(SynchronousTestCase):
             (self.successResultOf(self.controller.submit(RecordBackup(1)))["kind"], self.calls.mock_calls),
             ("OlderNodes", []),
         )
+
+    def test_only_a_registration_is_passed_on(self):
+        """If this failed, a command would travel without a term, and a late copy could be applied."""
+        self.replica.leader = None
+        self.calls.is_served_by = lambda name, _call: name == "n2"
+        self.calls.ask_in_term = Mock(side_effect=lambda *_: succeed({}))
+        controller = Controller(self.replica, self.calls, lambda: "n2", Mock())
+        for controller.state.level, command, in_term in (
+            (NUMBERED_CALLS - 1, DeleteTopic("t"), False),
+            (NUMBERED_CALLS, RegisterNode("n1", "i", "h", 1), False),
+            (NUMBERED_CALLS, DeleteTopic("t"), True),
+        ):
+            self.successResultOf(controller.submit(command))
+            self.assertEqual(self.calls.ask_in_term.called, in_term)
 
 
 class MemberTests(SynchronousTestCase):
@@ -111,3 +141,43 @@ class MemberTests(SynchronousTestCase):
             node.membership.tick()
             node.step_on()
         self.assertEqual((node.cluster.partition(1).settled, node.replicas.held()), (True, [CONTROLLER, 1]))
+
+    def test_nothing_changes_before_the_node_has_caught_up(self):
+        """If this failed, replicas would be moved or deleted according to an outdated state."""
+        node = ManualBroker()
+        parts = [
+            self.enterContext(mock.patch.object(each, "tick")) for each in (ReplicaMover, LoneReplicas, ReplicaRemoval)
+        ]
+        node.membership.registration.stop()
+        for node.cluster.caught_up in (False, True):
+            node.membership.tick()
+            self.assertEqual([each.called for each in parts], [node.cluster.caught_up] * 3)
+
+    def test_a_new_level_is_stored(self):
+        """If this failed, an earlier release could start on data that it cannot read."""
+        self.patch(cluster_formation, "NEWEST", THIRD)
+        node = ManualBroker()
+        node.submit(FinalizeLevel(FOURTH))
+        self.assertEqual((node.level.now, Identity.load(node.disk, "/d", "n1", None).level), (FOURTH, FOURTH))
+
+    def test_a_snapshot_has_the_effects_of_its_commands(self):
+        """If this failed, a node that was away would keep its old level, and replicas that have moved."""
+        self.patch(cluster_formation, "NEWEST", THIRD)
+        node = ManualBroker()
+        node.meet("n2")
+        node.others.clear()
+        node.create("t", replicas=("n1", "n2"))
+        node.membership.tick()
+        state, controller = ClusterState.decode(node.cluster.state.encode()), node.cluster.controller
+        for command in (FinalizeLevel(FOURTH), Reassign("t", 0, ("n2",)), FinishReassign(1, ("n2",))):
+            state.carry_out(command)
+        controller.installed(SimpleNamespace(snapshot=state.encode(), position=controller.replica.commit))
+        node.membership.tick()
+        self.assertEqual((node.level.now, node.replicas.held()), (FOURTH, [CONTROLLER]))
+
+    def test_an_identity_that_cannot_be_stored_stops_the_node(self):
+        """If this failed, a node would take part in a cluster that it forgets at its restart."""
+        node, error = ManualBroker(), OSError("by this test")
+        node.membership.formation.tick, node.drain.disk_failed = Mock(side_effect=error), Mock()
+        node.membership.met(hello("n2"))
+        node.drain.disk_failed.assert_called_once_with(error)

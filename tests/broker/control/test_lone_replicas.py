@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.lone_replicas import LoneReplicas, lost_partner, votes
@@ -95,3 +97,33 @@ class LoneReplicasTests(SynchronousTestCase):
         self.assertIsNone(lost_partner(self.state, ME, replica))
         self.apply(Reassign("one", 0, ()))
         self.assertEqual(lost_partner(self.state, ME, replica), (OTHER, []))
+
+    def test_every_other_host_must_deny_its_vote(self):
+        """If this failed, a replica would continue alone beside a newer majority, or after it was stopped."""
+        self.apply(RegisterNode("n4", "disk-1", "127.0.0.1", 5001))
+        self.apply(Reassign("t", 0, ("n1", "n3", "n4")))
+        self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
+        for answer, meanwhile, expected in (
+            (False, {}, True),
+            (True, {}, False),
+            (Failure(NebulaError("gone")), {}, False),
+            (False, {"leads": True}, False),
+            (False, {"stopped": True}, False),
+        ):
+            self.members.continue_without, late = Mock(), Deferred()
+            replica = SimpleNamespace(group=1, name="t-0", members=self.members, leads=False, stopped=False)
+            calls = calls_through(Mock(side_effect=[succeed(False), late]))
+            LoneReplicas(SimpleNamespace(me=ME, groups={1: replica}), calls).tick(1, self.state)
+            vars(replica).update(meanwhile)
+            late.callback(answer)
+            self.assertEqual(self.members.continue_without.called, expected, (answer, meanwhile))
+
+    def test_a_partition_that_grows_does_not_continue_alone(self):
+        """If this failed, a replica that may lack acknowledged records would become the only voter."""
+        self.apply(RegisterNode("n2", "disk-2", "127.0.0.1", 5001))
+        for group, replicas in enumerate((("n1",), ("n2", "n3")), 2):
+            self.apply(CreateTopic(str(group), str(group), ((0, replicas),)))
+            self.apply(Reassign(str(group), 0, ("n1", "n2")))
+            self.assertIsNone(
+                lost_partner(self.state, ME, SimpleNamespace(group=group, members=self.members, leads=False))
+            )

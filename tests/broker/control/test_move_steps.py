@@ -1,12 +1,13 @@
 """The single steps of `ReplicaMover` on node a. Each letter of a text stands for a node."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.replica_mover import BACK_FOR_S, CATCHING_UP, HANDED_BACK, PRESENT, SILENT, ReplicaMover
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.model import Position, Voter
+from nebula.model import START, NebulaError, Position, Voter
 
 TIER = "quick"
 
@@ -137,3 +138,20 @@ class MoveStepTests(SynchronousTestCase):
             self.lead("abc", groups=range(1, HANDED_BACK + 3), **facts)
             counts = [self.tick("bac", now, settled=True).count("to b") for now in (0, BACK_FOR_S - 0.1, BACK_FOR_S)]
             self.assertEqual(counts, [0, 0, 0 if facts else HANDED_BACK], facts)
+
+    def test_no_voter_leaves_before_all_new_ones_vote(self):
+        """If this failed, a move of two replicas would lower the number of copies."""
+        self.lead("abcd", "e", behind="e")
+        self.assertEqual(self.tick("ade"), [])
+
+    def test_an_interruption_restarts_the_wait(self):
+        """If this failed, a node that keeps failing would get its leaderships back."""
+        self.lead("abc", is_stable=Mock(side_effect=[True, False, True, True]))
+        steps = [[*self.tick("bac", number * BACK_FOR_S, settled=True)] for number in range(4)]
+        self.assertEqual(steps, [[], [], [], ["to b"]])
+
+    def test_a_refused_change_is_no_progress(self):
+        """If this failed, a move would be reported as done although its members are not in the log."""
+        self.lead("abc")
+        self.members.since, self.members.change = START, Mock(side_effect=NebulaError("one at a time"))
+        self.assertEqual((self.tick("abc"), self.mover.moving), ([], 1))

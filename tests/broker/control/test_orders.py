@@ -14,7 +14,7 @@ from nebula.broker.control.maintenance import TERM_MARGIN, Maintenance
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.services.operations import ReportAcl
 from nebula.cluster.commands import FinalizeLevel, Reassign, RecreatePartition
-from nebula.levels import FOURTH, NEWEST, SECOND, THIRD
+from nebula.levels import BACKUP_TIME, FOURTH, NEWEST, SECOND, THIRD
 from nebula.model import START, NebulaError, Position
 from tests.broker.control.test_cluster_formation import hello
 from tests.support.simulator.broker import ManualBroker
@@ -125,6 +125,27 @@ class MaintenanceTests(SynchronousTestCase):
         for now[0], age in ((57_999, 7), (10_000, 0)):
             self.assertEqual(report.build(None)["age_s"], age)
             self.assertEqual(list(backup.samples()), [("nebula_backup_age_seconds", (), age)])
+
+    def test_both_ends_of_a_move_must_be_blank(self):
+        """If this failed, recreating a moving partition would delete its last records."""
+        self.node.meet("n4")
+        self.node.submit(Reassign("a-b", 0, ("n3", "n4")))
+        for name in ("n2", "n4"):
+            self.blank = {"n2": True, "n3": True, "n4": True, name: False}
+            self.failureResultOf(self.order("recreate", "a-b-0"), ClusterChangeRefused)
+
+    def test_a_second_recreation_raises_the_term_again(self):
+        """If this failed, clients would reject the new leader's epoch as outdated."""
+        for count in (1, 2):
+            self.successResultOf(self.order("recreate", "a-b-0"))
+            self.assertEqual(self.partition().term, count * TERM_MARGIN)
+
+    def test_a_refused_backup_record_is_an_error(self):
+        """If this failed, a backup would count as recorded in a cluster whose level is too low."""
+        self.view.state.level = BACKUP_TIME - 1
+        backup = LastBackup(self.view, self.node.clock)
+        self.failureResultOf(order(self.node, backup, "backup-done", "point"), OlderNodes)
+        self.assertFalse(operation(backup, "backups").build(None)["is_recorded"])
 
 
 class FinalizeTests(SynchronousTestCase):

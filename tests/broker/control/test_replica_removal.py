@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
@@ -92,3 +93,15 @@ class ReplicaRemovalTests(SynchronousTestCase):
         self.assertEqual((1 in replicas.groups, 1 in replicas.held()), (False, True))
         self.tick()
         self.assertNotIn(1, replicas.held())
+
+    def test_only_confirmed_followers_are_deleted(self):
+        """If this failed, a replica would be deleted that the controller did not name, or that leads by now."""
+        replicas, answer = {group: Mock(leads=False) for group in (2, 3, 4)}, Deferred()
+        self.alone.do(CreateTopic("u", "u", ((0, ("n2",)),) * 3))
+        held = Mock(me=self.alone.replicas.me, groups=replicas, held=replicas.keys)
+        ReplicaRemoval(held, calls_through(lambda *_: answer)).tick(
+            Mock(state=self.alone.state, knows_all=False, leader="n2")
+        )
+        replicas[3].leads = True
+        answer.callback([2, 3])
+        held.delete.assert_called_once_with(2)

@@ -10,7 +10,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.identity import Identity
-from nebula.broker.control.securing import beyond_loopback, find_secrets
+from nebula.broker.control.securing import beyond_loopback, find_secrets, secret_path
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.settings import NodeSettings
@@ -79,3 +79,15 @@ class SecuringTests(SynchronousTestCase):
             ({"listen_gossip": "udp:5001:interface=10.0.0.1"}, "10.0.0.1"),
         ):
             self.assertEqual(beyond_loopback(NodeSettings(node="n1", **settings)), reached, settings)
+
+    def test_a_lost_secret_is_not_replaced(self):
+        """If this failed, --insecure or a new secret would open the data of a secured cluster."""
+        self.begin(secret_file=self.given)
+        for settings in ({"insecure": True}, {"host": OUTSIDE}):
+            self.assertIn("belongs to a secured cluster", self.refused(**settings))
+
+    def test_the_given_file_comes_first(self):
+        """If this failed, a node would keep using an outdated secret from its data directory."""
+        self.begin(host=OUTSIDE)
+        settings = NodeSettings(node="n1", data_dir=self.directory, secret_file=self.given)
+        self.assertEqual(secret_path(settings), self.given)

@@ -11,10 +11,12 @@ from nebula.broker.control.change_refusals import (
     PartitionCountRefused,
     PlacementRefused,
     ReplicaCountRefused,
+    TooManyPartitions,
     TopicNameTaken,
 )
 from nebula.broker.control.creation import KAFKAS_OWN, MAX_PARTITIONS, TopicCreation
-from nebula.cluster.configs import BadConfig
+from nebula.cluster.commands import AddPartitions, SetConfigs, SetDrained
+from nebula.cluster.configs import FENCED, BadConfig
 from nebula.cluster.topics import COORDINATED, BadTopicName
 from nebula.records.schedules import PREFIX
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -85,3 +87,31 @@ class PlanTests(SynchronousTestCase):
     def test_tiering_needs_a_bucket(self):
         """If this failed, a topic would seem tiered on a node that can upload nothing."""
         self.assertRaises(BadConfig, self.creation.plan, "t", configs={"remote.storage.enable": "true"})
+
+    def test_the_partition_limit(self):
+        """If this failed, the limit would be off by one, or ignore added partitions."""
+        creation = TopicCreation(self.node.cluster, replace(self.node.settings, max_partitions=2), random.Random(1))
+        last = creation.create(creation.plan("t", 1))
+        self.node.run()
+        self.successResultOf(last)
+        self.failureResultOf(creation.create(AddPartitions("t", 1, ((0, ("n1",)),))), TooManyPartitions)
+        self.assertIsInstance(self.successResultOf(creation.ensure("u")), TooManyPartitions)
+
+    def test_drained_nodes_get_no_replicas(self):
+        """If this failed, a node that is about to be removed would get new data."""
+        self.node.meet("n2")
+        self.node.submit(SetDrained("n2", True))
+        self.assertEqual(self.creation.plan("t", 2).partitions, ((0, ("n1",)),) * 2)
+
+    def test_contradicting_configs(self):
+        """If this failed, retention could delete pending schedules, or a topic would have impossible configs."""
+        self.assertRaises(BadConfig, self.creation.plan, PREFIX + "a.b", configs={"cleanup.policy": "delete"})
+        self.assertRaises(BadTopicName, self.creation.plan, PREFIX + "__consumer_offsets")
+        lags = {"min.compaction.lag.ms": "9", "max.compaction.lag.ms": "1"}
+        self.assertRaises(BadConfig, self.creation.plan, "t", configs=lags)
+
+    def test_a_fenced_topic_gets_no_schedules(self):
+        """If this failed, records could be scheduled on a source whose mirror was promoted."""
+        self.node.submit(SetConfigs("a.b", {FENCED: "true"}))
+        self.creation.first_schedule(PREFIX + "a.b", True)
+        self.assertEqual(self.creation.creating, set())

@@ -80,6 +80,20 @@ class HeirTests(SynchronousTestCase):
         ):
             self.assertEqual(handover_of(**fitness).may_take_over(LedReplica(1), VOTERS[1]), expected, fitness)
 
+    def test_learners_neither_lead_nor_vote(self):
+        """If this failed, a leadership would move to a node that cannot be elected."""
+        replica = LedReplica(1)
+        replica.voters, replica.learners = VOTERS[:2], VOTERS[2:]
+        handover_of(replica, unfit={"n1"}, failures=PartialFailures(unwritable=frozenset({"n1"}))).tick()
+        handover_of(replica, unfit={"n1", "n2"}).tick()
+        self.assertEqual(replica.transfers, [])
+        self.assertFalse(handover_of(cuts={"n2": {"n3"}}).may_take_over(replica, VOTERS[1]))
+
+    def test_the_worst_case_has_all_failures(self):
+        """If this failed, a suspected failure would hide a confirmed one."""
+        failures = PartialFailures(frozenset("b"), link("a", "c"), link("a", "d"), frozenset("e"))
+        self.assertEqual(failures.at_worst().reached_by("a", "abcdef"), {"a", "f"})
+
 
 class TransferTests(SynchronousTestCase):
     def test_a_transfer_that_does_not_end(self):

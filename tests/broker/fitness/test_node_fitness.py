@@ -151,6 +151,18 @@ class TableTests(FitnessCase):
                 self.failed_after(2)
         self.assertEqual([formatEvent(each)[:8] for each in events], ["NEB-1320", "The disk", "n1 passe"])
 
+    def test_a_harmless_row_hides_no_other(self):
+        """If this failed, a node with two findings would count as fit, or as storing records."""
+        self.start(n3={"unfit": ["links", "syncs"]}, is_in_memory=True, is_disk_full=True)
+        self.failed_after(1)
+        self.assertEqual((self.fitness.is_persisting, self.node.hung_disks), (False, {"n1", "n3"}))
+
+    def test_a_cut_peer_without_a_relay_is_unreachable(self):
+        """If this failed, clients would be sent to a node that no call reaches."""
+        self.start(cut=["n2", "n3"], down={"n3"})
+        self.failed_after(1)
+        self.assertEqual(self.node.behind_cut_links, {"n2"})
+
 
 class DurationTests(FitnessCase):
     def test_a_hung_disk(self):

@@ -13,6 +13,7 @@ from tests.support.simulator.calls import calls_through
 TIER = "quick"
 
 PEER = "127.0.0.2"
+ALWAYS_OPEN = 7003
 
 
 class PortProbeTests(SynchronousTestCase):
@@ -29,7 +30,7 @@ class PortProbeTests(SynchronousTestCase):
 
     def probe(self, address):
         self.dialled.append(address)
-        return SimpleNamespace(finish=lambda: self.is_open)
+        return SimpleNamespace(finish=lambda: address[1] == ALWAYS_OPEN or self.is_open)
 
     def respond(self, name, _call, _params):
         self.asked.append(name)
@@ -82,3 +83,10 @@ class PortProbeTests(SynchronousTestCase):
         for _ in range(2):
             self.ports.tick(["n1.w2", "n2"])
         self.assertEqual(self.asked, ["n2"])
+
+    def test_one_blocked_port_of_two(self):
+        """If this failed, leaderships would return to a node that some clients cannot reach."""
+        self.ports.tick(["n2"])
+        for self.is_open in [True] * 2 + [False] * BLOCKED_AFTER:
+            self.request(bound=[(PEER, 7002), (PEER, ALWAYS_OPEN)])
+        self.assertEqual((self.ports.blocked_peers, self.ports.reaches_peers), ({"n2"}, False))

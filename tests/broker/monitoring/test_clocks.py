@@ -136,6 +136,17 @@ class ClockTests(SynchronousTestCase):
         self.tick(0)
         self.assertEqual(self.found(), (DAY, DAY))
 
+    def test_an_unknown_cluster_is_not_a_single_node(self):
+        """If this failed, a starting node would trust its own clock, and expire records by it."""
+        self.begin(0)
+        self.clock.tick(self, [])
+        self.assertEqual(self.clock.doubt_ms(), UNKNOWN_MS)
+
+    def test_the_skew_of_each_machine(self):
+        """If this failed, the wrong machine would be blamed for a clock."""
+        self.begin(DAY, n2=0, n3=-1)
+        self.assertEqual(self.clock.ahead_s(), {"n1": DAY, "n2": 0, "n3": -1})
+
 
 class WholeNodeTests(SynchronousTestCase):
     def test_a_leader_with_a_wrong_clock(self) -> None:

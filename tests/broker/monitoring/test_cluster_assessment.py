@@ -143,6 +143,17 @@ class SafeToStopTests(AssessmentCase):
             self.report("n3", [self.row("n3", term=0, **change)])
             self.assertEqual(self.outcome()[1], "", change)
 
+    def test_a_new_topic_without_replicas(self):
+        """If this failed, a partition that no node has opened would count as healthy."""
+        self.state.carry_out(CreateTopic("new", "cd" * 16, ((0, NODES),)))
+        self.assertEqual(self.outcome(), ("bad", ""))
+
+    def test_problems_of_several_nodes(self):
+        """If this failed, one node's warning would hide another node's failure."""
+        self.report("n1", troubles=[problem("replica")])
+        self.report("n3", troubles=[problem("replica", bad=True) | {"text": "Another replica."}])
+        self.assertEqual((self.outcome()[0], len(self.assessment.problems())), ("bad", 2))
+
 
 class VerdictTests(AssessmentCase):
     def test_the_most_urgent_problem_decides(self):

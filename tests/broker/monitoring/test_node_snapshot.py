@@ -45,6 +45,15 @@ class VersionedRowsTests(SynchronousTestCase):
             found += [row[0] for row in rows]
         self.assertEqual(found, [0, 2, 3, 4, 1])
 
+    def test_a_row_that_returns_is_not_gone(self):
+        """If this failed, a replica that has moved back would be missing from the reports."""
+        sheet = VersionedRows()
+        sheet.put("a", "old")
+        sheet.keep("")
+        self.assertFalse(sheet.forget_gone())
+        sheet.put("a", "new")
+        self.assertEqual(sheet.since(1, 10)[1:], (["new"], []))
+
 
 class NewsTests(SynchronousTestCase):
     """What is remembered of another node."""

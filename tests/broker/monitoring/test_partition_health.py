@@ -24,6 +24,7 @@ from nebula.broker.monitoring.partition_health import (
 )
 from nebula.broker.monitoring.report_types import ReplicaRow
 from nebula.broker.monitoring.verdict import NodeSeen, lost_partition, may_stop, missing_nodes_advice, verdict
+from nebula.broker.services.problems import health_problem
 
 TIER = "quick"
 
@@ -91,6 +92,28 @@ class PartitionHealthTests(SynchronousTestCase):
         """Broken: a replica that does not count is taken for one that does, and the next stop takes the majority."""
         self.assertEqual(health(n1=replica(sound=False)).isr, {"n2", "n3"})
         self.assertEqual(health(n2=replica("leader", voters=("n2", "n3"))).isr, {"n2", "n3"})
+
+    def test_a_follower_of_unknown_progress_is_not_in_sync(self):
+        """If this failed, a node would be safe to stop right after an election."""
+        self.assertEqual(health(n2=replica("leader", commit=0, matches=(("n1", 0),))).isr, {"n1", "n2"})
+
+    def test_followers_of_an_unheard_leader(self):
+        """If this failed, a learner, or a leader whose disk is unknown, would make a node safe to stop."""
+        rows = {"n1": replica(), "n3": replica(), "n4": replica("learner")}
+        found = assess_health(HERE, rows, rows, {}, {"n2"})
+        self.assertEqual((found.isr, found.is_safe_without(["n1"])), (set(NODES), False))
+
+    def test_several_nodes_and_partitions(self):
+        """If this failed, stopping two nodes would be safe because one of them is not needed."""
+        self.assertFalse(may_stop(["n2", "n4"], UP, [health(), health(n1=None), health()])["ok"])
+        self.assertFalse(may_stop(["n4"], UP, [health(n2=None)])["ok"])
+        self.assertFalse(may_stop(["n3"], UP, [health(HERE._replace(hosts=("n1", "n2")), n1=None)])["ok"])
+
+    def test_one_possible_leader_is_enough(self):
+        """If this failed, one cut link would make every node of five unsafe to stop."""
+        failures = PartialFailures(cuts=frozenset([frozenset("ab")]))
+        found = health()._replace(isr=frozenset("abcde"), voters=5, failures=failures)
+        self.assertEqual([found.is_safe_without(names) for names in ("de", "cde")], [True, False])
 
 
 class TotalsTests(SynchronousTestCase):
@@ -372,3 +395,16 @@ class VerdictTests(SynchronousTestCase):
         )
         nodes = [NodeSeen("n1", "away", ended=True), *UP[1:]]
         self.assertEqual(may_stop(["n2"], nodes, [health(n1=None)])["first"], "Start n1.")
+
+    def test_a_drained_node_hides_no_other(self):
+        """If this failed, a failed node would be reported as drained, with the advice to remove it."""
+        retired = NodeSeen("n4", "away", drained=True, empty=True)
+        for other in (NodeSeen("n5", "away", drained=True), NodeSeen("n5", "away", empty=True)):
+            _status, text, todo = self.said([*UP, retired, other], health())
+            self.assertIn("n5 is unreachable", text)
+            self.assertNotIn("n5 --yes", todo)
+
+    def test_a_minor_problem_hides_no_other(self):
+        """If this failed, a cluster with a stalled group and a wrong clock would be ok."""
+        problems = [health_problem(kind, "n1", "", "") for kind in ("group", "clock")]
+        self.assertEqual(verdict(UP, [], [], problems=problems)["status"], "warn")

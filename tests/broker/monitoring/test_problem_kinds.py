@@ -8,8 +8,8 @@ from twisted.internet.defer import ensureDeferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.lag import PartitionLag
-from nebula.broker.monitoring import node_report
+from nebula.broker.coordinators.lag import NO_COMMIT, PartitionLag
+from nebula.broker.monitoring import group_reports, node_report
 from nebula.broker.monitoring.cluster_snapshot import NodeSnapshot
 from nebula.broker.monitoring.group_reports import OLD_S, STALLED_S, GroupReports, trend
 from nebula.broker.monitoring.health_checks import MAX_PROBLEMS_PER_KIND, UNREAD_S, HealthChecks
@@ -19,6 +19,7 @@ from nebula.broker.process.turns import Pace
 from nebula.broker.services.problems import health_problem
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
+from nebula.cluster.groups.share import ShareGroup
 from nebula.model import Position, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -197,6 +198,44 @@ class GroupReportTests(SynchronousTestCase):
         self.join()
         self.assertEqual(self.row("trouble"), ["a rebalance is waiting for c, for at most 20 s"])
 
+    def test_one_stalled_partition_holds_a_group_up(self):
+        """If this failed, a group would look healthy while any of its partitions makes progress."""
+        self.join()
+        self.lags = [self.lags[0], self.lags[1]._replace(stalled_s=STALLED_S)]
+        self.assertEqual(self.row("held_up"), [True])
+
+    def test_an_unmeasured_assignment_is_not_current(self):
+        """If this failed, a group would count as caught up although one partition's end is unknown."""
+        self.join()
+        self.patch(group_reports, "reads_of", lambda _assignment: {"orders": [0, 1]})
+        for rows, is_current in (
+            (self.lags[:1], False),
+            ([self.lags[0], self.lags[1]._replace(committed=NO_COMMIT)], True),
+        ):
+            self.lag.of_group = Mock(return_value=succeed(rows))
+            found = self.successResultOf(self.reports.current("billing"))
+            self.assertEqual(
+                (found["current"], found["members"][0]["lag"], found["partitions"][1]["committed"]),
+                (is_current, None, None),
+            )
+
+    def test_the_lag_of_a_share_group(self):
+        """If this failed, a queue's lag would include partitions that it no longer reads."""
+        group = Mock(
+            ShareGroup,
+            partitions={("orders", 1)},
+            members={},
+            roster=[],
+            offsets={},
+            subscribed=list,
+            state="Empty",
+            generation=1,
+            protocol_type="share",
+        )
+        group.name = "billing"
+        self.node.groups.shard("billing").groups["billing"] = group
+        self.assertEqual(self.row("lag", "partitions"), [3, 1])
+
 
 class NodeReportTests(SynchronousTestCase):
     def test_each_change_of_a_replica_is_reported(self):
@@ -263,3 +302,9 @@ class NodeReportTests(SynchronousTestCase):
             clock.advance(FRESH_S)
             (row,) = self.successResultOf(reporter.account("", 0, 0, 0, 0))["replicas"][1]
             self.assertEqual((row.term, row.matches), (replica.term, (("n2", 5 - lags[follower]),)))
+
+    def test_a_quarantined_replica_is_unsound(self):
+        """If this failed, a replica that has lost records would count as in sync."""
+        replica = Mock(stopped=False, members=Mock(voters=(), lags=dict))
+        for replica.log.quarantine, expected in ((None, True), (Position(1, 5), False)):
+            self.assertEqual(node_report.row_of(replica).sound, expected)

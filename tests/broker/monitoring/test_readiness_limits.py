@@ -112,3 +112,23 @@ class ReadinessLimitTests(StandIn):
         """If this failed, a node would be ready only if it had a replica of every partition."""
         self.cluster.topic("t").partitions.append(SimpleNamespace(group=9, replicas=("n2",)))
         self.assertEqual(self.missing(), [])
+
+    def test_the_offsets_of_every_leader_count(self):
+        """If this failed, a node would be ready when it has caught up with only one of its leaders."""
+        self.leaders[2], self.replicas[1].end_offset = "n3", 9
+        self.refusals.append("a reason")
+        self.assertEqual(self.missing(), ["a reason", "not caught up: t-1 (1 record behind)"])
+
+    def test_a_single_voter_needs_its_election(self):
+        """If this failed, a node would be ready before it leads its unreplicated partitions."""
+        self.replicas[1].members.voters, self.leaders[1] = VOTERS[:1], None
+        self.cluster.partition = lambda _group: SimpleNamespace(hosts=("n1",))
+        self.assertEqual(self.missing(), ["no leader: t-1"])
+
+    def test_one_repair_does_not_end_the_wait(self):
+        """If this failed, a node would be ready while one of two corrupt replicas is still being repaired."""
+        for replica in self.replicas.values():
+            replica.quarantine = Position(1, 9)
+        asked = self.health.ready()
+        self.replicas[2].quarantine = None
+        self.assertEqual(self.missing(asked), ["corrupt, being repaired from the leader: t-0"])

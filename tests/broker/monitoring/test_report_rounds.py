@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
@@ -106,3 +107,14 @@ class RoundTests(SynchronousTestCase):
             self.clock.advance(FRESH_S)
             self.successResultOf(page)
             self.assertEqual(self.snapshot.last, FRESH_S if self.responds else "", cause)
+
+    def test_a_round_waits_for_every_part_of_every_node(self):
+        """If this failed, health would be judged from incomplete reports."""
+        snapshot, responses = OneNode(), [Deferred() for _ in range(3)]
+        snapshot.news["n2"], snapshot.meet = snapshot, snapshot.news.keys
+        calls, turns = calls_through(Mock(side_effect=responses), "n0"), Mock(next=lambda: succeed(None))
+        page = ReportRounds(snapshot, calls, Clock(), turns, len, lambda: succeed(False)).fresh()
+        for response, more in zip(responses, (False, True, False), strict=True):
+            self.assertNoResult(page)
+            response.callback({"says": "", "more": more})
+        self.successResultOf(page)

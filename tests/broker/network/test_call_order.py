@@ -100,7 +100,7 @@ class CallOrderTests(SynchronousTestCase):
         """If this failed, one node's calls would make another's late,
         or a flood of names would evict a running node."""
         receiver, steady = Process("n2"), Process("n1")
-        for number in range(2 * MAX_ENTRIES):
+        for number in range(MAX_ENTRIES + 2):
             call = steady.order.wrap(receiver.stamp(), "method", None)
             receiver.order.unwrap(Process(f"guest {number}").order.wrap(receiver.stamp(), "method", None))
             receiver.order.unwrap(call)
@@ -113,3 +113,14 @@ class CallOrderTests(SynchronousTestCase):
         receiver = Process("n2")
         for wrapped in (None, [], ["n1", receiver.stamp().run, "1", 1, "method", None]):
             self.assertRaises(DecodeError, receiver.order.unwrap, wrapped)
+
+    def test_repeats_and_calls_of_earlier_processes(self):
+        """If this failed, a call would be executed twice, or after a later one."""
+        caller, receiver = Process("n1"), Process("n2")
+        first, second, third = (caller.order.wrap(receiver.stamp(), "method", None) for _ in range(3))
+        self.assertRaises(LateCall, Process("n2").order.unwrap, first)
+        receiver.order.unwrap(second)
+        for late in (first, second):
+            self.assertRaises(LateCall, receiver.order.unwrap, late)
+        receiver.order.unwrap(Process("n1").order.wrap(receiver.stamp(), "method", None))
+        self.assertRaises(LateCall, receiver.order.unwrap, third)

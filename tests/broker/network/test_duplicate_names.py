@@ -7,13 +7,14 @@ from time import monotonic
 
 from twisted.internet.address import IPv4Address
 from twisted.internet.task import Clock
-from twisted.internet.testing import MemoryReactorClock, StringTransport
+from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.duplicate_names import ALIVE_S, EXIT_AFTER_S, PAUSE_S, DuplicateNames
 from nebula.broker.network.peers import PeerProtocol, Peers
 from nebula.broker.replicas.environment import Hello
 from nebula.model import StartRefused
+from tests.broker.network.test_peers import ManyTimersReactor
 
 TIER = "quick"
 
@@ -39,7 +40,7 @@ class TwinTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.refused: list[tuple[str, str]] = []
         self.peers = Peers(
-            MemoryReactorClock(),
+            ManyTimersReactor(),
             lambda: hello("n1", "mine", "10.0.0.1"),
             "n1",
             lambda *_: None,

@@ -7,32 +7,46 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
+from OpenSSL import SSL
 from twisted.internet.address import IPv4Address
 from twisted.internet.error import ConnectionRefusedError, TimeoutError
+from twisted.internet.interfaces import IReactorTCP
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
+from zope.interface import implementer_only
 
 from nebula.broker.calls.declaration import CALL_S
 from nebula.broker.network import outgoing_calls, peers
+from nebula.broker.network.call_order import NUMBERED_CALL
 from nebula.broker.network.outgoing_calls import CALL_BYTES, MAX_CALLS, PeerGone
+from nebula.broker.network.peer_frames import MessageEncoder
 from nebula.broker.network.peers import (
+    BULK_LIMIT,
     HELLO_S,
     MAX_JOINING_NODES,
     MAX_NAMELESS,
     MAX_NON_MEMBER_DIALS,
+    PeerLink,
     PeerProtocol,
     Peers,
     RaftServer,
 )
+from nebula.broker.network.tls import TLSFactory, TLSProtocol
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.replicas.environment import Hello
+from nebula.broker.trust.node_trust import NodeTrust
+from nebula.broker.trust.secret import Secret
+from nebula.broker.trust.stage import SecurityStage
+from nebula.levels import FIRST, NUMBERED_CALLS
+from nebula.model import Voter
 from nebula.raft import codec
 from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 
+@implementer_only(IReactorTCP)  # with IReactorFDSet, `connect_tcp` would open real sockets
 class ManyTimersReactor(MemoryReactorClock):
     """A reactor that sorts only the calls that are due. `Clock` sorts all of them whenever one is added or made."""
 
@@ -68,6 +82,7 @@ class PeersTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.clock = ManyTimersReactor()
         self.met: list[Hello] = []
+        self.dead: list[str] = []
         self.strangers: list[tuple[Any, ...]] = []
         self.peers = Peers(
             self.clock,
@@ -76,7 +91,7 @@ class PeersTests(SynchronousTestCase):
             lambda *stranger: self.strangers.append(stranger),
             is_member=lambda name: name in self.members,
             on_met=self.met.append,
-            on_dead=lambda _name: None,
+            on_dead=self.dead.append,
         )
         self.members = {"n2"}
 
@@ -329,4 +344,126 @@ class PeersTests(SynchronousTestCase):
         for _ in range(600):  # a minute
             link.clientConnectionLost(None, None)  # type: ignore[arg-type]
             self.clock.advance(0.1)
-        self.assertLess(len(self.clock.tcpClients) - before, 150)
+        self.assertIn(len(self.clock.tcpClients) - before, range(50, 150))
+
+    def greeted_links(self, **fields):
+        """Connect both links to n2, whose hello has these fields."""
+        self.peers.know("n2", "127.0.0.2", 6002)
+        for link in self.peers.channels("n2"):
+            protocol = link.buildProtocol(None)
+            protocol.makeConnection(StringTransport())
+            frame = b"H" + json.dumps(self.hello("n2", "127.0.0.2") | fields).encode()
+            protocol.dataReceived(len(frame).to_bytes(4) + frame)
+        return self.peers.channels("n2")
+
+    def test_only_a_refusal_after_a_connection_means_death(self):
+        """If this failed, a timeout would start elections, or a killed node would not."""
+        self.peers.know("n2", "127.0.0.2", 6002)
+        refused = Failure(ConnectionRefusedError())
+        self.peers.channels("n2")[0].clientConnectionFailed(None, refused)
+        control, bulk = self.greeted_links()
+        self.assertFalse(self.peers.ended("n2"))
+        for link, reason, dead in (
+            (control, Failure(TimeoutError()), []),
+            (bulk, refused, []),
+            (control, refused, ["n2"]),
+            (control, refused, ["n2"]),
+        ):
+            link.clientConnectionFailed(None, reason)
+            self.assertEqual(self.dead, dead)
+
+    def test_calls_are_numbered_from_their_level_on(self):
+        """If this failed, a peer would get calls that it cannot read, or could execute late ones."""
+        for level in (NUMBERED_CALLS - 1, NUMBERED_CALLS):
+            control, _bulk = self.greeted_links(level=level)
+            self.peers.call("n2", "submit", None)
+            is_numbered = NUMBERED_CALL.encode() in control.protocol_now.transport.value()
+            self.assertEqual((self.peers.level_for_calls("n2"), is_numbered), (level, level == NUMBERED_CALLS))
+
+    def test_calls_without_a_connection_fail(self):
+        """If this failed, a call that was never sent would count as done, or wait for its timeout."""
+        self.peers.know("n2", "127.0.0.2", 6002)
+        for name in ("n2", "n9"):
+            self.failureResultOf(self.peers.call(name, "submit", None), PeerGone)
+            self.assertEqual(self.peers.level_for_calls(name), FIRST)
+
+    def test_an_error_without_a_text_is_an_error(self):
+        """If this failed, a failed call would count as successful."""
+        control, _bulk = self.greeted_links()
+        call = self.peers.call("n2", "submit", None)
+        control.calls.answered({"id": 1, "error": ""})
+        self.failureResultOf(call, PeerGone)
+
+    def test_a_closed_cluster_never_dials_in_plaintext(self):
+        """If this failed, a failed handshake would make a secured node send its hello without TLS."""
+        self.peers.trust = trust = NodeTrust("n1", (Secret(b"secret"),))
+        self.peers.know("n2", "127.0.0.2", 6002)
+        link = self.peers.channels("n2")[0]
+        for trust.stage, kinds in (
+            (SecurityStage.SPEAKS, {PeerLink, TLSFactory}),
+            (SecurityStage.CLOSED, {TLSFactory}),
+        ):
+            self.clock.tcpClients.clear()
+            for _ in range(2):
+                link.clientConnectionLost(None, None)
+                link.redial_now()
+            self.assertEqual({type(each[2]) for each in self.clock.tcpClients}, kinds)
+
+    def test_dialled_connections_are_checked_too(self):
+        """If this failed, a closed cluster would keep sending records to a peer without the secret."""
+        self.peers.trust = trust = NodeTrust("n1", (Secret(b"secret"),), stage=SecurityStage.SPEAKS)
+        trust.lost = {"n2", "n3"}
+        connections = [link.protocol_now for link in self.greeted_links()]
+        self.assertEqual(trust.lost, {"n3"})
+        trust.stage = SecurityStage.CLOSED
+        self.peers.recheck_trust()
+        for each in connections:
+            self.assertTrue(each.transport.disconnecting)
+            each.connectionLost()
+        self.greeted_links()
+        self.assertFalse(self.peers.up("n2"))
+
+    def test_an_encrypted_peer_is_at_the_stage_that_it_reports(self):
+        """If this failed, a node would reject plaintext while its peers still send it."""
+        control, _bulk = self.greeted_links(secured=SecurityStage.READY)
+        control.protocol_now.transport = mock.Mock(TLSProtocol)
+        self.assertEqual(self.peers.stage_of("n2"), SecurityStage.READY)
+
+    def test_a_new_disk_does_not_take_over_old_connections(self):
+        """If this failed, messages for a new voter would go to the process of the old disk."""
+        self.greeted_links(run="old", said=9)
+        new = self.hello("n2", "127.0.0.2") | {"incarnation": "new", "run": "new", "said": 1}
+        self.peers.met(new)
+        self.assertEqual((self.peers.newest(new), self.peers.hellos()["n2"]["incarnation"]), (new, "i"))
+
+    def test_the_end_of_a_replaced_connection(self):
+        """If this failed, a working link would count as down."""
+        old = self.greeted_links()[0].protocol_now
+        self.greeted_links()
+        old.connectionLost()
+        self.assertTrue(self.peers.up("n2"))
+
+    def test_a_stalled_peer_gets_no_endless_queue(self):
+        """If this failed, messages for a peer that does not read would fill the memory."""
+        _control, bulk = self.greeted_links()
+        bulk.protocol_now.pending_bytes = BULK_LIMIT
+        for chunk in (b"a", b"b"):
+            bulk.queue([chunk], 1)
+        self.assertEqual((bulk.outbox, self.peers.queued_bytes(Voter("n2", "i"))), ([b"a"], BULK_LIMIT))
+
+    def test_a_failed_handshake_is_remembered(self):
+        """If this failed, a node with an outdated secret would keep serving clients."""
+        self.peers.trust = trust = NodeTrust("n1", (Secret(b"secret"),))
+        for name, error in (("n2", SSL.Error([("unknown ca",)])), ("n3", TimeoutError())):
+            protocol = PeerLink(self.peers, name, "control").buildProtocol(None)
+            protocol.warnings = LimitedWarnings()
+            protocol.makeConnection(StringTransport())
+            protocol.connectionLost(Failure(error))
+        self.assertEqual(trust.lost, {"n2"})
+
+    def test_a_message_is_encoded_for_each_level(self):
+        """If this failed, a peer of an earlier release would get the encoding of its neighbour."""
+        self.patch(codec, "encode", lambda group, _message, level: [bytes((group, level))])
+        encoder, message = MessageEncoder(), object()
+        for group, level in ((1, 2), (1, 1), (2, 1)):
+            self.assertEqual(encoder.encode(group, message, level), ([bytes((0, 0, 0, 2, group, level))], 6))

@@ -1,11 +1,13 @@
 """Where plaintext is accepted while a cluster is being secured, and afterwards."""
 
+import errno
 import random
 from dataclasses import replace
 from itertools import product
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
@@ -16,8 +18,10 @@ from nebula.broker.network.listeners import Listeners, http_listener
 from nebula.broker.network.tls import TLSFactory
 from nebula.broker.network.tls_or_plain import FIRST_S, HANDSHAKE, MAX_SILENT_CONNECTIONS, TLSOrPlain
 from nebula.broker.settings import NodeSettings
+from nebula.broker.trust.own_certificates import OwnCertificates
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip import Seal
+from nebula.model import AddressUnavailable, StartRefused
 from tests.broker.network.test_secured_links import OURS
 
 TIER = "quick"
@@ -86,3 +90,20 @@ class PlaintextTests(SynchronousTestCase):
         listeners.tick()
         listeners.trust.use.assert_called_once_with(OURS)
         listeners.trust.tick.assert_called_once()
+
+    def test_own_certificates_stay_and_are_reloaded(self):
+        """If this failed, a listener with the operator's certificate would lose it, or accept plaintext."""
+        listeners = Listeners(NodeSettings(node="n1"), Mock(["listenTCP"]))
+        (listener,) = listeners.clients
+        listener.tls = own = Mock(OwnCertificates)
+        listeners.secure(OURS, "127.0.0.1", plain_too=True)
+        listeners.tick()
+        self.assertEqual((listener.tls, listener.takes_plain, own.tick.called), (own, None, True))
+
+    def test_a_port_that_cannot_be_opened(self):
+        """If this failed, a node would start without its HTTP port, or not be restarted when its address is late."""
+        for number, kind in ((errno.EADDRINUSE, StartRefused), (errno.EADDRNOTAVAIL, AddressUnavailable)):
+            reactor = Mock(["listenTCP"])
+            reactor.listenTCP.side_effect = CannotListenError("", 1, OSError(number, "no"))
+            listener = http_listener(NodeSettings(node="n1"), reactor)
+            self.assertIs(type(self.assertRaises(StartRefused, listener.listen_now, Factory())), kind)

@@ -8,7 +8,7 @@ import struct
 import tracemalloc
 from collections.abc import Callable, Sequence
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import ClientFactory, Factory
@@ -378,3 +378,25 @@ class StockTransportTests(SynchronousTestCase):
         self.assertEqual(self.transport.producerState, "paused")
         self.protocol.resume()
         self.assertEqual(self.transport.producerState, "producing")
+
+    def test_a_rest_is_encrypted_once(self):
+        """If this failed, the rest of a response from the fast path would bypass TLS, or be encrypted twice."""
+        self.transport.transport = below_tls = Mock()
+        self.protocol.send_rest(b"plain", False)
+        self.protocol.send_rest(b"encrypted", True)
+        self.assertEqual(self.transport.value(), b"plain")
+        below_tls.write.assert_called_once_with(b"encrypted")
+
+    def test_a_failed_request_ends_its_connection(self):
+        """If this failed, the requests behind a failed one from the fast path would be carried out."""
+        self.protocol.act = Mock(side_effect=ValueError)
+        for _ in range(2):
+            self.protocol.passed_on(bytearray(b"request"))
+        self.assertEqual((len(self.flushLoggedErrors(ValueError)), self.transport.disconnecting), (1, True))
+
+    def test_a_pause_detaches_the_connection(self):
+        """If this failed, the fast path would keep serving a paused connection."""
+        self.protocol.take_back = Mock()
+        self.assertTrue(self.protocol.is_attachable)
+        self.protocol.pause()
+        self.assertEqual((self.protocol.take_back.called, self.protocol.is_attachable), (True, False))

@@ -5,12 +5,15 @@ from __future__ import annotations
 import io
 import json
 from typing import Any
+from unittest.mock import Mock
 
+from twisted.internet.task import Clock
 from twisted.logger import LogLevel
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.audit import Audit
+from nebula.broker.process.limited_warnings import LINES, PERIOD_S, LimitedWarnings
 from nebula.broker.process.logs import MAX_MESSAGE, observer
 from nebula.broker.settings import load_settings
 from nebula.model import StartRefused
@@ -120,3 +123,17 @@ class LogTests(SynchronousTestCase):
     def test_a_bad_setting(self) -> None:
         """Broken: a mistyped format is taken for another."""
         self.assertRaises(StartRefused, load_settings, {"node": "n1", "log_format": "xml"}, {})
+
+    def test_audit_fields_are_kept(self):
+        """If this failed, the JSON log would not say who changed what."""
+        self.assertEqual(json.loads(self.event("json", audit={"who": "ann"}))["audit"], {"who": "ann"})
+
+    def test_suppressed_warnings_resume(self):
+        """If this failed, a flood would fill the log, or silence its kind of warning for ever."""
+        clock, log = Clock(), Mock()
+        warnings = LimitedWarnings(clock.seconds)
+        for kind in ["flood"] * (LINES + 3) + ["other"]:
+            warnings.warn(log, kind, "text")
+        clock.advance(PERIOD_S)
+        warnings.warn(log, "flood", "text")
+        self.assertEqual((log.warn.call_count, log.warn.call_args.kwargs), (LINES + 2, {"left_out": 3}))

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.turns import Once, WaitList
+from nebula.broker.process.turns import Once, Pace, Turns, WaitList
 
 TIER = "quick"
 
@@ -33,3 +35,16 @@ class TurnTests(SynchronousTestCase):
         self.assertNoResult(again[0])
         waiting.fire(2)
         self.assertEqual(self.successResultOf(again[0]), 2)
+
+    def test_paced_work_misses_no_item(self):
+        """If this failed, long jobs would skip items, stall the event loop or never resume."""
+        turns, seen = Turns(Clock()), []
+
+        async def work(items):
+            async for item in Pace(turns).through(items, Pace.SLICE // 2):
+                seen.append(item)
+
+        for items in ("abcde", "ABC"):
+            Deferred.fromCoroutine(work(items))
+        turns.clock.advance(0)
+        self.assertEqual("".join(seen), "abABcdCe")

@@ -10,11 +10,13 @@ from nebula.broker.node_services import SERVICES, NodeServices
 from nebula.broker.services.service import INodeService
 from nebula.errors import ClientError
 from nebula.testing import Broker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 
 class ServiceTests(SynchronousTestCase):
+    @in_tier("gate")
     def test_a_node_runs_without_each_service(self):
         """If this failed, the core would depend on a feature, and neither could be read or changed alone."""
         dependents = {}

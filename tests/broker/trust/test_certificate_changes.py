@@ -1,10 +1,13 @@
 """What a node does when authorities are removed or replaced, and when its own certificates expire."""
 
+import os
 import ssl
 from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
+from cryptography.hazmat.primitives.serialization import Encoding
 from OpenSSL import SSL
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -12,6 +15,7 @@ from nebula.broker.trust.certificate_files import UnusableFile, trusting_context
 from nebula.broker.trust.client_trust import MAX_CHAIN_LENGTH, ClientTrust, client_authorities, read_client_ca
 from nebula.broker.trust.own_certificates import CertificateFiles, OwnCertificates
 from nebula.broker.trust.secret import Secret
+from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.model import StartRefused
 from tests.broker.trust.handshake import handshake
 from tests.support.authorities import pem, sign
@@ -98,3 +102,38 @@ class CertificateChangeTests(SynchronousTestCase):
             self.write(name, data, 0o644) for name, data in (("a.pem", own.key_as()), ("b.p12", b"0"), ("phrase", b"x"))
         ]
         self.assertEqual(CertificateFiles(directory=str(self.folder), password_file=exposed[2]).open_to_all(), exposed)
+
+    def test_a_replaced_client_ca(self):
+        """If this failed, sessions would survive when their authority is replaced, or end at each later change."""
+        old, new = sign(["old"]), sign(["new"])
+        trust = ClientTrust(SECRETS[:1], [], client_ca=self.write("ca", pem(old)), seconds=count().__next__)
+        trust.on_client_ca_removed = Mock()
+        for padding in (20, 40):
+            self.write("ca", pem(new) + b"\n" * padding)
+            trust.tick()
+            trust.on_client_ca_removed.assert_called_once_with()
+
+    def test_a_change_of_equal_size_is_noticed(self):
+        """If this failed, a renewed certificate would not be loaded."""
+        path, read = self.write("file", b"a"), Mock()
+        watched = WatchedFiles(path, lambda: [path], read, count().__next__)
+        for calls, name in enumerate(("file", "another inode"), 2):
+            os.replace(self.write(name, b"b"), path)
+            os.utime(path, (1, 1))
+            watched.tick()
+            self.assertEqual(read.call_count, calls)
+
+    def test_an_expired_issuer_counts(self):
+        """If this failed, a node would be ready although clients reject its chain."""
+        issuer = sign(["issuer"], sign(["root"]), days=-1)
+        own = sign(["a.example"], issuer)
+        files = CertificateFiles((self.write("own", own.key_as() + pem(own, issuer)),))
+        self.assertTrue(OwnCertificates(files).has_expired(datetime.now(UTC).timestamp() * 1000))
+
+    def test_only_the_given_authority_is_trusted(self):
+        """If this failed, a CA file in another encoding would trust nobody, or the system's authorities."""
+        root = sign(["root"])
+        der = root.certificate.public_bytes(Encoding.DER)
+        for data in (pem(root), der, pem(root).decode().encode("utf-16")):
+            context = trusting_context(self.write("ca", data))
+            self.assertEqual((context.get_ca_certs(binary_form=True), context.check_hostname), ([der], True))

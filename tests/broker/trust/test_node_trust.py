@@ -1,8 +1,11 @@
 """Which peers a node believes, and how its secret is stored."""
 
 import os
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
 from types import SimpleNamespace
+from unittest import mock
+from unittest.mock import Mock
 
 from cryptography import x509
 from OpenSSL import SSL
@@ -57,6 +60,20 @@ class PeerTests(SynchronousTestCase):
         self.assertFalse(extensions.get_extension_for_class(x509.BasicConstraints).value.ca)
         self.assertFalse(extensions.get_extension_for_class(x509.KeyUsage).value.key_cert_sign)
 
+    def test_dialling_follows_the_secrets(self):
+        """If this failed, a node would keep dialling with the certificate of a removed secret."""
+        caller, receiver = NodeTrust("n1", (ONE,)), NodeTrust("n2", (OTHER,))
+        caller.towards("n2")
+        caller.use((OTHER,))
+        self.assertTrue(receiver.believes(connect(caller.towards("n2"), receiver), "n1"))
+
+    def test_a_node_that_only_listens_renews_its_certificate(self):
+        """If this failed, peers would reject the node after 90 days."""
+        now = Mock(return_value=datetime.now(UTC) - timedelta(days=100))
+        caller, receiver = NodeTrust("n1", (ONE,)), NodeTrust("n2", (ONE,), now)
+        now.return_value = datetime.now(UTC)
+        self.assertTrue(receiver.believes(connect(caller.towards("n2"), receiver), "n1"))
+
 
 class SecretTests(SynchronousTestCase):
     def test_the_limits_of_a_secret_file(self):
@@ -82,3 +99,12 @@ class SecretTests(SynchronousTestCase):
         """If this failed, the log would show the beginning of the password of `admin`."""
         self.assertNotIn(ONE.name, admin_password(ONE))
         self.assertNotEqual(admin_password(ONE), admin_password(OTHER))
+
+    def test_a_secret_is_durable_before_it_replaces_the_file(self):
+        """If this failed, a power failure during a rotation could leave a node without a secret."""
+        path, synced = Path(self.mktemp()), []
+        link, new = path.with_name("link"), Path(f"{path}.new")
+        link.symlink_to(path.name)
+        with mock.patch("os.fsync", lambda _file: synced.append(new.exists() and new.read_text())):
+            write_secrets(str(link), [ONE])
+        self.assertEqual((synced, read_secrets(str(path))), ([f"{ONE.reveal()}\n", False], (ONE,)))
