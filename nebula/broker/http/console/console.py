@@ -638,7 +638,7 @@ class LiveStream:
         self.ended = False
         self._known: dict[str, ResponseBody] = {}
 
-    def news(self, events: MergedEvents, responses: dict[tuple[str, str], ResponseBody]) -> None:
+    def news(self, events: MergedEvents, responses: dict[tuple[str, str, str], ResponseBody]) -> None:
         """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
         for entry in events.after(self._event_id):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
@@ -646,7 +646,7 @@ class LiveStream:
                 self.tell(kind, entry.event_id, cast(Mapping[str, object], what))
         self._event_id = events.event_id
         for path in self.watched:
-            response = responses[path, self.reader.principal]
+            response = responses[path, self.reader.principal, self.reader.host]
             if "error" in response:
                 self._known.pop(path, None)
                 self._answered({"path": path, "error": response["error"]})
@@ -662,7 +662,8 @@ class LiveStream:
 class LiveStreams:
     """Streams of events and changing responses. After each poll of the cluster, each subscriber gets its updates.
 
-    A response that several subscribers watch is built once per round.
+    A response that several subscribers watch is built once per round for each user and address, because ACLs depend
+    on both.
     """
 
     log = Logger()
@@ -693,7 +694,7 @@ class LiveStreams:
     async def _news(self, followers: list[LiveStream]) -> None:
         self._events.settle()
         wanted = {
-            (path, each.reader.principal): (*what, each.reader)
+            (path, each.reader.principal, each.reader.host): (*what, each.reader)
             for each in followers
             for path, what in each.watched.items()
         }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, cast
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.console import MAX_WATCHED_PATHS, LiveStream, LiveStreams, split
@@ -99,3 +99,14 @@ class FollowerTests(SynchronousTestCase):
         self.followers.remove(follower)
         self.followers.add(follower)
         self.assertFalse(self.told())
+
+    def test_each_address_gets_its_own_response(self) -> None:
+        """If this failed, an ACL for one address would apply to the user's streams from all other addresses."""
+        streams = LiveStreams(self.events, lambda _path, _query, reader: succeed({"host": reader.host}))
+        pages: dict[str, Any] = {"/127.0.0.1": {}, "/127.0.0.2": {}}
+        for host, page in pages.items():
+            stream = LiveStream(READER._replace(host=host), "", [], ["/api/topics"])
+            stream.tell = lambda _name, _id, data, page=page: page.update(data["patch"])
+            streams.add(stream)
+        self.successResultOf(streams.send_updates())
+        self.assertEqual([page["host"] for page in pages.values()], [*pages])
