@@ -11,7 +11,7 @@ from uuid import UUID
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.schemas import RegistryRefusal
+from nebula.schemas import RegistryRefusal, api
 from nebula.schemas.__main__ import do
 from nebula.schemas.api import RegistryRequest
 from nebula.schemas.store import SchemaRecord, SchemaStore, guid_of
@@ -117,6 +117,7 @@ class ApiTests(SynchronousTestCase):
 
     def test_refusals_have_confluents_codes_and_write_nothing(self) -> None:
         """If this failed, a client of Confluent's would take one refusal for another."""
+        self.patch(api, "MAX_RECORD_BYTES", 1000)
         self.ask.register("a", FIRST)
         for line, body, code in [
             ("GET subjects/b/versions", None, 40401),
@@ -135,7 +136,7 @@ class ApiTests(SynchronousTestCase):
             ("PUT subjects", None, 405),
             ("POST subjects/\n/versions", {"schema": '"int"'}, 42208),
             ("GET associations/resources/-/a", None, 404),
-            ("POST subjects/b/versions", {"schema": json.dumps(record(doc="x" * 1_000_000))}, 42209),
+            ("POST subjects/b/versions", {"schema": json.dumps(record(doc="x" * 1000))}, 42209),
         ]:
             self.assertEqual(self.ask(line, body), code, line)
         self.assertEqual(len(self.ask.log), 1)

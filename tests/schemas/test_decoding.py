@@ -65,7 +65,8 @@ class DecoderTests(SynchronousTestCase):
             self.asked.append(offset)
             return [SimpleNamespace(offset=at, key=key, value=value) for at, (key, value) in enumerate(rows)][offset:]
 
-        self.decode = SchemaDecoder(read).decode
+        self.rows, self.decoder = rows, SchemaDecoder(read)
+        self.decode = self.decoder.decode
 
     def test_all_kinds(self) -> None:
         """If this failed, a value would be shown as another one than its serializer was given."""
@@ -107,9 +108,30 @@ class DecoderTests(SynchronousTestCase):
         """If this failed, records of a naming strategy, a mirror or a dead letter topic would not be decoded,
         or foreign ones would."""
         own = ("my-orders-value", ":.dc1:my-orders-value", "my-orders-shop.Order", "shop.Order")
-        others = ("my-orders-key", "my-orders2-value", "my-orders-eu-value", "payments-value", "payments-shop.Order")
+        others = (
+            "orders-value",
+            "my-order-value",
+            "my-orders-key",
+            "my-orders2-value",
+            "my-orders-eu-value",
+            "payments-value",
+            "payments-shop.Order",
+        )
         for topic in ("my-orders", "dc1.my-orders", "my-orders.dlq"):
             self.assertEqual([each for each in (*own, *others) if may_describe(each, topic, "value")], list(own))
+
+    def test_the_latest_schema_follows_the_registry(self) -> None:
+        """If this failed, a table would get the columns of an old or deleted version."""
+        self.assertEqual(self.decoder.latest("a-value").kind, "PROTOBUF")
+        self.rows.append(SchemaStore().record("SCHEMA", "a-value", self.contents[2] | {"id": 3, "deleted": True}, 3))
+        self.assertEqual((self.decoder.latest("a-value").kind, self.decoder.latest("b-value")), ("JSON", None))
+
+    def test_the_last_header_for_its_part_names_the_schema(self) -> None:
+        """If this failed, a value would be decoded with its key's schema, or with that of a copied header."""
+        headers = [
+            (f"__{part}_schema_id", number.to_bytes(5)) for number, part in enumerate(("value", "value", "key"), 1)
+        ]
+        self.assertEqual(self.decode(b"[1]", "a", headers=headers), [1])
 
 
 class ExactValueTests(SynchronousTestCase):

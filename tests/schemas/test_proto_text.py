@@ -154,3 +154,12 @@ class ProtoTextTests(SynchronousTestCase):
         self.assertRaises(ValueError, found.validate)
         self.assertEqual(decode_value(found, b"\0\x0a\1x\x10\1\x18\1"), {"m": b"x", "a": True, "Xa": True})
         self.assertEqual(schema("PROTOBUF", message("bool a = 2;")).cannot_read(found), [])
+
+    def test_normalizing_keeps_every_difference(self) -> None:
+        """If this failed, a changed schema would be acknowledged with the ID of the old one."""
+        bodies = (
+            "", "bool a = 1;", "optional bool a = 1;", "bool a = 1 [deprecated = true];", "oneof o { bool a = 1; }",
+            "map<bool, int32> a = 1;", "map<int32, bool> a = 1;", "reserved 1;", "reserved 1 to 2;", 'reserved "a";',
+            "message B {} message C {}", "message C {} message B {}", "message B { bool key = 1; bool value = 2; }",
+        )  # fmt: skip
+        self.assertEqual(len({schema("PROTOBUF", message(each)).canonical(True) for each in bodies}), len(bodies))

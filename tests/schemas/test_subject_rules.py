@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from itertools import product
+from itertools import permutations, product
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -20,6 +20,7 @@ TIER = "quick"
 FORBIDDEN, NO_SUBJECT, NO_VERSION, NO_SCHEMA, NO_CONFIG, NO_MODE = 40301, 40401, 40402, 40403, 40408, 40409
 INCOMPATIBLE, INVALID_SCHEMA, INVALID_CONFIG, NOT_PERMITTED = 409, 42201, 42203, 42205
 REFERENCED, INVALID_SUBJECT, TOO_LARGE = 42206, 42208, 42209
+NOT_SOFT_DELETED, CONTEXT_NOT_EMPTY = 40405, 42211
 INT, NONE, IMPORT = {"schema": '"int"'}, {"compatibility": "NONE"}, {"mode": "IMPORT"}
 SALE = record({"name": "order", "type": "Order"}, name="Sale")
 
@@ -102,6 +103,41 @@ class PermissionTests(RegistryCase):
         self.ask.rights = {("DESCRIBE", "a"), ("DELETE", "b")}
         self.assertEqual(self.ask("DELETE subjects/b"), FORBIDDEN)
         self.assertNotIn("aliases", self.ask("GET schemas?aliases=true")[0])
+
+    def test_each_reference_needs_a_permission_and_one_referrer_gives_it(self):
+        """If this failed, a permitted reference would open a hidden one, or a hidden referrer close a needed one."""
+        for subject in "b", "c":
+            self.ask.register(subject, SALE, references=reference("a"))
+        self.ask.register("hidden", "int")
+        self.ask.rights = {("DESCRIBE", "c"), ("WRITE", "c")}
+        self.assertEqual(self.ask("GET subjects/a/versions/1")["id"], 1)
+        self.assert_responses(
+            ("GET schemas/ids/3/versions", [{"subject": "c", "version": 1}]),
+            ("GET subjects?deleted=true", ["c"]),
+            ("GET subjects/a/versions/latest", FORBIDDEN),
+            ("GET schemas/ids/4?subject=c", FORBIDDEN),
+        )
+        for references in *permutations(reference("a") + reference("hidden")), reference("a", -1):
+            for line in "POST subjects/c/versions", "POST subjects/c", "POST compatibility/subjects/c/versions":
+                self.assertEqual(self.ask(line, INT | {"references": references}), FORBIDDEN, (line, references))
+
+    def test_options_do_not_replace_a_permission(self):
+        """If this failed, `force`, `permanent` or `deletedOnly` would skip a check."""
+        self.ask("DELETE subjects/a")
+        self.ask.rights = {
+            ("DESCRIBE", "a"),
+            ("WRITE", "a"),
+            ("ALTER_CONFIGS", "a"),
+            ("DESCRIBE", None),
+            ("ALTER", None),
+        }
+        self.assert_responses(
+            ("PUT mode/a?force=true", IMPORT, FORBIDDEN),
+            ("DELETE subjects/a/versions/1?permanent=true", FORBIDDEN),
+            ("DELETE mode?recursive=true", FORBIDDEN),
+        )
+        self.ask.rights = {("ALTER_CONFIGS", "a"), ("ALTER_CONFIGS", None)}
+        self.assert_responses(("PUT mode/a", IMPORT, IMPORT), ("GET schemas?deletedOnly=true", []))
 
 
 class DeletionTests(RegistryCase):
@@ -190,6 +226,59 @@ class DeletionTests(RegistryCase):
             self.assertEqual([*schemas.last_ids.values()], ids)
         self.assertEqual(len(SchemaStore().reservations(0)), 1)
 
+    def test_any_reference_to_any_version_prevents_a_deletion(self):
+        """If this failed, a schema would lose its second import, or one from another context."""
+        self.ask.register("b", "int")
+        self.ask.register("b", "long")
+        for subject in ":.x:c", ":.x:d":
+            self.ask.register(subject, SALE, references=reference(":.:b") + reference(":.:a", 2))
+        self.assert_responses(
+            ("DELETE subjects/:.x:c", [1]),
+            ("DELETE subjects/a", REFERENCED),
+            ("DELETE subjects/b", REFERENCED),
+            ("DELETE subjects/a/versions/1", 1),
+            ("DELETE subjects/a?permanent=true", NOT_SOFT_DELETED),
+        )
+
+    def test_a_deletion_spares_subjects_with_a_similar_name_or_the_same_id(self):
+        """If this failed, deleting one subject would take the schemas or settings of another."""
+        for subject in "a", "ab", ":.xy:a":
+            self.ask.register(subject, FIRST)
+            self.ask(f"PUT mode/{subject}", {"mode": "READWRITE"})
+        self.assert_responses(
+            ("DELETE subjects/ab", [1]),
+            ("DELETE subjects/a", [1, 2]),
+            ("DELETE subjects/a?permanent=true", [1, 2]),
+            ("DELETE subjects/a", NO_SUBJECT),
+            ("DELETE subjects/a/versions/1", NO_SUBJECT),
+            ("DELETE subjects/:.xy:a", [1]),
+            ("PUT mode/:.x:", IMPORT, IMPORT),
+            ("DELETE mode/:.x:?recursive=true", IMPORT),
+            ("DELETE contexts/x", None),
+            ("DELETE contexts/xy", CONTEXT_NOT_EMPTY),
+        )
+        self.ask.store.apply(*self.ask.store.record("CLEAR_SUBJECT", "a", {}))
+        self.assertEqual([name for kind, name in self.ask.store.settings if kind == "MODE"], ["ab", ":.xy:a"])
+        self.assertEqual(self.ask.register("b", FIRST), (1, 1))
+        self.assert_responses(
+            ("GET schemas/ids/1/subjects?deleted=true", ["ab", "b"]),
+            ("GET subjects?deleted=true&subjectPrefix=b", ["b"]),
+        )
+
+    def test_importing_an_earlier_version_keeps_later_ones_and_the_last_id(self):
+        """If this failed, an import in another order would erase a version, or cause an ID to be used twice."""
+        self.ask("PUT mode/b", IMPORT)
+        self.ask.register("b", "int", id=9, version=5)
+        self.ask("DELETE subjects/b")
+        self.assertEqual(self.ask.register("b", "long", id=9, version=6), NOT_PERMITTED)
+        self.assertEqual(self.ask.register("b", "long", id=8, version=5), NOT_PERMITTED)
+        self.ask.register("b", "int", id=9, version=2)
+        self.ask.register("b", "long", id=4, version=1)
+        self.assert_responses(
+            ("GET subjects/b/versions?deleted=true", [1, 2, 5]), ("DELETE subjects/b/versions/latest", 2)
+        )
+        self.assertEqual(self.ask.register("c", "string"), (10, 1))
+
 
 class ModeTests(RegistryCase):
     def test_read_only_modes(self):
@@ -235,6 +324,33 @@ class ModeTests(RegistryCase):
         for level, mode in (CONTEXT_SETTINGS - 1, "READONLY"), (CONTEXT_SETTINGS, "READWRITE"):
             call = request.handler(self.ask.store, None, self.ask, request, level)
             self.assertEqual(self.successResultOf(call.answer()), {"mode": mode})
+
+    def test_a_mode_covers_exactly_its_scope(self):
+        """If this failed, a permanent deletion would ignore a mode, or other subjects would decide about an import."""
+        self.ask.register(":.x:bc", "int")
+        self.ask("DELETE subjects/a/versions/1")
+        for scope, response in ("a", NOT_PERMITTED), (":.x:", NOT_PERMITTED), (":.x:b", IMPORT):
+            self.assertEqual(self.ask(f"PUT mode/{scope}", IMPORT), response, scope)
+        self.ask("PUT mode/a", {"mode": "READONLY"})
+        self.ask("PUT mode/:.x:", {"mode": "READONLY_OVERRIDE"})
+        self.assert_responses(
+            ("DELETE subjects/a/versions/1?permanent=true", NOT_PERMITTED),
+            ("DELETE subjects/a", NOT_PERMITTED),
+            ("POST subjects/:.x:b/versions", INT | {"id": 7}, NOT_PERMITTED),
+            ("PUT config/ab", NONE, NONE),
+        )
+
+    def test_the_upgrade_keeps_the_settings_in_effect(self):
+        """If this failed, other contexts would become writable, or get another level, when an upgrade is finalized."""
+        self.ask(f"PUT config/{GLOBAL}", NONE | {"normalize": True})
+        self.ask("PUT config", {"compatibility": "FULL"})
+        self.ask("PUT mode", {"mode": "READONLY"})
+        for each in self.ask.store.globalizing_records():
+            self.ask.store.apply(*each)
+        self.assert_responses(
+            ("GET config/:.x:a?defaultToGlobal=true", {"compatibilityLevel": "FULL", "normalize": True}),
+            ("GET mode/:.x:a?defaultToGlobal=true", {"mode": "READONLY"}),
+        )
 
 
 class RegistrationTests(RegistryCase):
@@ -369,3 +485,22 @@ class RegistrationTests(RegistryCase):
         ):
             self.assertFalse(schemas.apply(*schemas.record("SCHEMA", "b", INT | {"id": 9} | fields, version)), fields)
         self.assertEqual(self.ask("GET subjects"), ["a"])
+
+    def test_every_part_of_a_contract_must_match(self):
+        """If this failed, a changed rule would be acknowledged with the old version, or a search find a wrong one."""
+        for version, (tier, rule) in enumerate((("1", "x"), ("1", "y"), ("2", "y")), 1):
+            metadata, rules = {"properties": {"owner": "crm", "tier": tier}}, {"domainRules": [{"name": rule}]}
+            self.assertEqual(self.ask.register("b", "int", metadata=metadata, ruleSet=rules), (version + 2, version))
+        search = "GET subjects/b/metadata?key=owner&value=crm&key=tier&value="
+        self.assertEqual((self.ask(f"{search}1")["version"], self.ask(f"{search}3")), (2, NO_SCHEMA))
+        self.ask("PUT config/b", {"compatibilityGroup": "tier"})
+        verdict = self.ask("POST compatibility/subjects/b/versions", {"schema": '"string"'})
+        self.assertEqual(verdict, {"is_compatible": False}, "a schema without metadata is in the latest group")
+
+    def test_a_known_schema_is_checked_like_a_new_one(self):
+        """If this failed, a schema from another subject, or an old or deleted version, could break readers."""
+        self.ask.register("b", "int")
+        self.ask.register("b", "long")
+        self.assertEqual([self.ask.register("a", "int"), self.ask.register("b", "int", version=3)], [INCOMPATIBLE] * 2)
+        self.ask("DELETE subjects/b/versions/1")
+        self.assertEqual(self.ask.register("b", "int"), INCOMPATIBLE)

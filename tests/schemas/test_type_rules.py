@@ -140,6 +140,53 @@ class CompatibilityTests(SynchronousTestCase):
             [one.canonical(normalize) == other.canonical(normalize) for normalize in (False, True)], [False, True]
         )
 
+    def test_one_incompatible_part_is_enough(self):
+        """If this failed, a compatible field, branch or pattern would hide an incompatible one beside it."""
+        for kind, whole, narrow, wide in (
+            ("AVRO", lambda a, b: record({"name": "a", "type": a}, {"name": "b", "type": b}), "int", "long"),
+            ("AVRO", lambda a, b: [INTS | {"items": a}, INTS_BY_NAME | {"values": b}], "int", "long"),
+            ("JSON", lambda a, b: closed(a=a, b=b), WHOLE, NUMBER),
+            ("JSON", lambda a, b: {"items": [a, b]}, WHOLE, NUMBER),
+            ("JSON", lambda a, b: {"patternProperties": {"^a": a, "^b": b}}, WHOLE, NUMBER),
+            ("JSON", lambda a, b: {"dependencies": {"a": a, "b": b}}, ["x", "y"], ["x"]),
+            ("PROTOBUF", lambda a, b: message(f"{a} bool a = 1; {b} bool b = 2;"), "", "repeated"),
+        ):
+            for one in whole(narrow, wide), whole(wide, narrow):
+                self.assert_widens(kind, one, whole(wide, wide))
+
+    def test_alternatives_and_overlaps(self):
+        """If this failed, one matching alternative would not suffice, or a partial overlap would."""
+        order, other = record(ID), record(ID | TEXT, name="Sale", aliases=["Order"])
+        pair = record(ID, ID | {"name": "b"}, name="Pair")
+        patterns = {"patternProperties": {"a": NUMBER, "b": WHOLE}}
+        for kind, reader, writer, compatible in (
+            ("AVRO", [order, other], order, True),
+            ("AVRO", order, record(ID, namespace="x"), True),
+            ("AVRO", record(ID, name="Sale", aliases=["y.Order"]), record(ID, namespace="x"), False),
+            ("AVRO", record(ID | {"type": pair, "default": {"id": 1}}), record(), False),
+            ("AVRO", ENUM | {"symbols": ["A", "C"]}, ENUM | {"symbols": ["A", "B"]}, False),
+            ("JSON", {"enum": [1, 3]}, {"enum": [1, 2]}, False),
+            ("JSON", {"dependencies": {"a": ["x", "y"]}}, {"dependencies": {"a": ["x", "z"]}}, False),
+            ("JSON", {"multipleOf": 2}, {"multipleOf": 3}, False),
+            ("JSON", {"uniqueItems": True}, {"uniqueItems": False}, False),
+            ("JSON", LATEST | {"contains": TEXT}, LATEST | {"contains": TEXT, "minContains": 0}, False),
+            ("JSON", closed() | patterns, closed(ab=NUMBER), False),
+            ("JSON", closed(ab=NUMBER) | patterns, closed(ab=NUMBER), False),
+            ("JSON", closed() | patterns, closed(ab=WHOLE), True),
+            ("JSON", TEXT, {"anyOf": [TEXT, NULL]}, False),
+            ("JSON", {"allOf": [WHOLE, {"minimum": 0}]}, WHOLE, False),
+            ("PROTOBUF", message("map<string, bool> a = 1;"), message("map<int32, bool> a = 1;"), False),
+            (
+                "PROTOBUF",
+                message("oneof o { bool a = 1; bool b = 2; }"),
+                message("oneof o { bool a = 1; } bool b = 2;"),
+                False,
+            ),
+            ("PROTOBUF", message("required A a = 1;", "proto2"), message("optional A a = 1;", "proto2"), False),
+            ("PROTOBUF", message("X a = 1;"), message("Y a = 1;"), False),
+        ):
+            self.assertEqual(reads(kind, reader, writer), compatible, (reader, writer))
+
 
 class ValidityTests(SynchronousTestCase):
     def assert_boundary(self, kind, valid, *invalid):
@@ -161,7 +208,7 @@ class ValidityTests(SynchronousTestCase):
             (INTS_BY_NAME, {"a": 1}, {"a": 1, "b": "c"}),
         ):
             self.assert_boundary("AVRO", *(record(ID | {"type": kind, "default": each}) for each in defaults))
-        self.assert_boundary("AVRO", ["int"], ["int", "int"], [["int"]])
+        self.assert_boundary("AVRO", ["int"], ["int", "int"], [["int"]], ["null", ["int"]])
         self.assert_boundary(
             "AVRO",
             *(
@@ -171,6 +218,8 @@ class ValidityTests(SynchronousTestCase):
                     {"default": "B"},
                     {"symbols": ["A", "A"]},
                     {"symbols": "A"},
+                    {"symbols": ["A", "1"]},
+                    {"aliases": ["a-b"]},
                     {"symbols": ["1"]},
                 )
             ),
@@ -193,6 +242,8 @@ class ValidityTests(SynchronousTestCase):
             [],
             {"allOf": [1]},
             {"required": [1]},
+            {"required": ["a", 1]},
+            {"type": ["null", "text"]},
             {"dependencies": {"a": [1]}},
             {"patternProperties": {"(": {}}},
         )
@@ -208,7 +259,7 @@ class ValidityTests(SynchronousTestCase):
             ("bool a = %d;", 18999, 19000),
             ("bool a = %d;", 20000, 19999),
             ("bool a = %d;", (1 << 29) - 1, 1 << 29),
-            ("reserved 2 to 3; bool a = %d;", 4, 3, 2),
+            ("reserved 2 to 3, 7; bool a = %d;", 4, 3, 2, 7),
             ('reserved "a"; bool %s = 1;', "b", "a"),
             ("bool a = 1; bool %s = 2;", "b", "a"),
             ("message B {} message %s {}", "C", "B"),

@@ -22,7 +22,7 @@ from nebula.errors import CorruptRecords, InvalidArgument, RecordSchemaMismatch
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, LOG_APPEND_TIME, stamp
 from nebula.records.record import build_batch
-from nebula.tables import batches
+from nebula.tables import batches, writing
 from nebula.tables.batches import json_lines, raw_rows
 from nebula.tables.shapes import Shape
 from nebula.tables.writing import TableWriter
@@ -291,3 +291,29 @@ class WritingTests(SynchronousTestCase):
             table = Shape("t", values="text").rows(raw_of([b"v"], time=time))
             self.assertEqual(json.loads(written("ndjson", table))["_time"], wanted)
             self.assertEqual(len(written("csv", table).splitlines()), 2)
+
+    def test_each_row_is_written_once(self) -> None:
+        """If this failed, an empty table or the end of a row group would drop, repeat or reorder rows."""
+        tables = [pa.table({"n": pa.array(rows, pa.int64())}) for rows in ([], [1], [], [2, 3], [4], [5], [6], [])]
+        self.patch(writing, "ROW_GROUP", 2 * tables[1].nbytes)
+        for form, seekable, read in (
+            ("arrow", False, lambda file: pa.ipc.open_stream(file).read_all()),
+            ("arrow", True, lambda file: pa.ipc.open_file(file).read_all()),
+            ("csv", False, csv.read_csv),
+            ("parquet", False, lambda file: parquet.ParquetFile(file).read()),
+        ):
+            writer = TableWriter(form, tables[0].schema, seekable=seekable)
+            file = pa.BufferReader(b"".join([*map(writer.write, tables), writer.close()]))
+            self.assertEqual(read(file)["n"].to_pylist(), [1, 2, 3, 4, 5, 6], form)
+        self.assertEqual(parquet.ParquetFile(file).num_row_groups, 3)
+
+    def test_one_unusual_cell_decides_for_its_column(self) -> None:
+        """If this failed, ordinary cells would cause a far time, a null or a list beside them to be written wrongly."""
+        for cells, wanted in (
+            (pa.array([0, 10**15], pa.timestamp("ms")), '"1000000000000000"'),
+            (pa.array([0, -(10**15)], pa.timestamp("ms")), '"-1000000000000000"'),
+            (pa.array([[], [1]]), '"[1]"'),
+            (pa.array([[], None]), ""),
+            (pa.array([None, "=1"]).dictionary_encode(), '"\'=1"'),
+        ):
+            self.assertEqual(written("csv", pa.table({"a": cells})).decode().splitlines()[2], wanted)

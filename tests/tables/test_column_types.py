@@ -128,6 +128,23 @@ class InferenceTests(SynchronousTestCase):
         self.assertEqual(shape.rows(raw_of([99.5]))["value"].type, pa.decimal128(3, 1))
         self.assertRaises(RecordSchemaMismatch, shape.rows, raw_of([100.5]))
 
+    def test_one_inexact_number_among_exact_ones(self):
+        """If this failed, ordinary numbers in the same batch would cause a long one to be rounded."""
+        for first, ordinary, long in (
+            ("0.5", "0.10000000000000001", "1.123456789012345678"),
+            ("0.5", "0.5", "1e-400"),
+            ("0.5", "0.5", "9007199254740993"),
+            ("1", "1", "9007199254740993"),
+            ("1", "1", "-9007199254740993"),
+        ):
+            raws = [
+                raw_of([b'{"a": 0.5, "n": %s, "z": 0.5}' % text.encode() for text in texts])
+                for texts in ([first], [ordinary, long], ["0.5"])
+            ]
+            shape = Shape("t")
+            shape.find(raws)
+            self.assertEqual(shape.rows(raws[1])["n"].to_pylist(), [ordinary, long])
+
 
 class InvalidRecordTests(SynchronousTestCase):
     def test_the_policies(self):
@@ -168,7 +185,9 @@ class InvalidRecordTests(SynchronousTestCase):
         """If this failed, a table would silently lack a value, or be written in no format."""
         self.patch(shapes, "MAX_COLUMNS", 1)
         self.patch(conversion, "MAX_COLUMNS", 1)
-        self.assertRaises(RecordSchemaMismatch, table_of, [{"a": 1}, {"b": 1}])
+        self.assertEqual(len(table_of([{"a": 1}, {"a": 2}])), 2)
+        refused = self.assertRaises(RecordSchemaMismatch, table_of, [{"a": 1}, {"b": 1}])
+        self.assertIn("more than 1 columns", str(refused))
         self.assertRaises(RecordSchemaMismatch, table_of, [b"\xff"], values="text")
         self.assertRaises(RecordSchemaMismatch, table_of, [b"a"], values={}.__getitem__)
         self.assertRaises(InvalidArgument, Shape, "t", values="text", types={"a": int})
@@ -282,3 +301,13 @@ class SchemaTests(SynchronousTestCase):
         shape.find([valid])
         rows = shape.rows(pa.concat_batches([raw_of([{"a": 2}], b"plain"), valid]))
         self.assertEqual(rows["_key"].to_pylist(), [None, "k"])
+
+    def test_a_mixed_sample(self):
+        """If this failed, a few keys with a schema would make plain ones invalid, or tombstones would hide values."""
+        key = self.avro("string", "k")
+        raws = [raw_of([None], key), raw_of([b"text"], key), raw_of([b"text"], b"plain", time=-1)]
+        shape = Shape("t", registered=self.registered)
+        shape.find(raws)
+        rows = shape.rows(pa.concat_batches(raws))
+        self.assertEqual((rows["_value"].to_pylist(), rows["_key"][2].as_py()), ([None, "text", "text"], "plain"))
+        self.assertEqual(rows["_time"].null_count, 1)

@@ -123,6 +123,7 @@ class ReaderTests(SynchronousTestCase):
         for source in ('"2023-11-14T22:13:20.1234Z"', '"2026"', '"46351.5"', '"25.11.2026"'):
             self.assertRaises(RecordSchemaMismatch, column, "timestamp[ms]", source)
 
+    @in_tier("gate")
     def test_too_many_fields(self) -> None:
         """If this failed, the error for a record of 1,001 fields would blame the sample."""
         self.assertEqual(table_of([dict.fromkeys(map(str, range(1000)), 1)]).num_columns, 1000)

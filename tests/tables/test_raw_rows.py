@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pyarrow as pa
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -52,6 +54,13 @@ class RowTests(SynchronousTestCase):
         self.assertEqual(
             json_lines(pa.array([b"{}", b' {"a":\n1}\n', None, b"{", b"[]"])[1:]), (b'{"a":\t1}\n{}\n{}\n{}\n', 3, 8)
         )
+
+    def test_a_large_response_comes_in_pieces(self):
+        """If this failed, records would be repeated or lost between pieces, or only the first batch be verified."""
+        with mock.patch("nebula.tables.batches.PIECE", 1):
+            found = self.offsets(batches({"codec": 1}, {}, {}), 1, 5)
+        self.assertEqual([each for each in found if each[0]], [([1], 2), ([2, 3], 4), ([4], 6)])
+        self.assertRaises(CorruptRecords, self.offsets, b"valve".join(batches({}, {}).rsplit(b"value", 1)))
 
 
 class PurePythonRowTests(RowTests):

@@ -117,7 +117,13 @@ class ApiTests(SiteCase):
 
     def test_what_tells_of_everything(self) -> None:
         """Broken: a user without any right follows what happens to all topics and groups."""
-        for path, status in {"/metrics": b"200", "/events": b"403", "/%65vents": b"403", "/api/x": b"200"}.items():
+        for path, status in {
+            "/metrics": b"200",
+            "/events": b"403",
+            "/%65vents": b"403",
+            "/events/x": b"403",
+            "/api/x": b"200",
+        }.items():
             answer = self.ask(path, headers="Authorization: alice\r\n").value()
             self.assertEqual((answer.split()[1], b"asic" in answer), (status, False), path)
 
@@ -163,6 +169,8 @@ class ApiTests(SiteCase):
             own,
             "Content-Type: text/plain\r\n" + own,
             kind + own + "Origin: http://evil.example\r\n",
+            "Content-Type: text/plain; application/json\r\n" + own,
+            *(f"{kind}{own}Origin: {each}\r\n" for each in ("http://x", "http://x:80011", "http://ax:8001", "null")),
         ):
             self.assertEqual(self.act(headers)[0], 403, headers)
         self.assertIn('"body":null', self.act(kind + own, "{")[1])

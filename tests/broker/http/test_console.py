@@ -15,6 +15,7 @@ from twisted.web.server import Site
 from twisted.web.test.requesthelper import DummyRequest
 
 from nebula.broker.http.console.static import FOLDER, KINDS, mount, names
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -51,6 +52,7 @@ class FileTests(SynchronousTestCase):
             sent = dict(request.responseHeaders.getAllRawHeaders())
             self.assertIn(request.responseCode, (None, 200), path)
             self.assertIn(b"script-src 'self';", sent[b"Content-Security-Policy"][0], path)
+            self.assertIn(b"frame-ancestors 'none'", sent[b"Content-Security-Policy"][0], path)
             kind = KINDS["." + (path or "index.html").rpartition(".")[2]]
             self.assertEqual(sent[b"Content-Type"], [kind.encode()], path)
 
@@ -84,6 +86,7 @@ class FileTests(SynchronousTestCase):
         found = {name: MARKUP.findall((FOLDER / name).read_text()) for name in OWN}
         self.assertEqual({name: what for name, what in found.items() if what}, {})
 
+    @in_tier("gate")
     def test_small(self) -> None:
         """Broken: the console takes seconds to open through a slow tunnel."""
         sizes = {name: len(compress(b"".join(self.fetch(f"console/{name}").written))) for name in OWN}

@@ -9,8 +9,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.http import downloads
 from nebula.broker.http.decoders import describe_bytes
-from nebula.broker.http.downloads import SAMPLE, IncompleteDownload, form_of
+from nebula.broker.http.downloads import IncompleteDownload, form_of
 from nebula.cli.record_lines import parsed
 
 TIER = "quick"
@@ -78,8 +79,9 @@ class DownloadTests(SynchronousTestCase):
 
     def test_a_field_that_comes_late(self) -> None:
         """If this failed, a field that the first records do not have would be lost."""
-        rows = table(*[b'{"id": 1}'] * SAMPLE, b'{"id": 2, "new": "x"}', b"plain")
-        self.assertEqual(len(rows), SAMPLE + 2)
+        self.patch(downloads, "SAMPLE", 3)
+        rows = table(*[b'{"id": 1}'] * 3, b'{"id": 2, "new": "x"}', b"plain")
+        self.assertEqual(len(rows), 5)
         self.assertEqual([row["other fields"] for row in rows[-3:]], ["", '{"value.new": "x"}', '{"value": "plain"}'])
 
     def test_a_search_that_fails(self) -> None:
@@ -87,3 +89,11 @@ class DownloadTests(SynchronousTestCase):
         self.assertEqual(table(), [])
         for form in ("1", "json", "csv"):
             self.assertRaises(IncompleteDownload, saved, form, b"v", why="t-0 is not on this node")
+
+    def test_only_the_end_of_a_search_ends_the_sample(self) -> None:
+        """If this failed, a download with a limit would be empty, or a progress line would fix the columns."""
+        self.assertEqual(saved("csv", b"v", why="limit"), saved("csv", b"v"))
+        self.assertEqual(saved("csv", b"v", why=None), b"")
+        self.patch(downloads, "SAMPLE_BYTES", 14)
+        rows = table(b'{"a":1}', b'{"b":2}', b'{"c":3}')
+        self.assertEqual([row["other fields"] for row in rows], ["", "", '{"value.c": 3}'])

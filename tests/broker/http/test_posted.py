@@ -92,7 +92,9 @@ class PostedTests(SynchronousTestCase):
     def test_copied_headers(self) -> None:
         """If this failed, a webhook's event type would be lost, or its password be stored in the topic."""
         sent = [("ce-id", b"\xfc"), ("ce-id", b"2"), ("x-event", b"push"), ("authorization", b"a"), ("cookie", b"c")]
+        sent.append(("proxy-authorization", b"p"))
         for query, count in (
+            ("copy_header=ce-i&copy_header=event*&copy_header=auth*", 0),
             ("", 0),
             ("copy_header=ce-*", 2),
             ("copy_header=ce-*&copy_header=X-Event", 3),
@@ -109,6 +111,7 @@ class PostedTests(SynchronousTestCase):
         invalid = [largest + gzip.compress(b"x"), largest[:-1], b"plain", b"", gzip.compress(b"") * 200]
         self.assertEqual([self.status(each, "", GZIP) for each in invalid], [413, 400, 400, 400, 400])
         self.assertEqual(self.status(b"", "", ("content-encoding", b"br")), 415)
+        self.assertEqual(self.status(gzip.compress(b"a"), "", ("content-encoding", b"br, gzip")), 415)
 
     @in_tier("gate")
     def test_record_limit(self) -> None:
@@ -124,3 +127,11 @@ class PostedTests(SynchronousTestCase):
         )
         for entry in ("*", "null", "app.org", "https://*.app.org", "https://app.org/page"):
             self.assertRaises(StartRefused, allowed_origins, entry)
+
+    def test_each_line_keeps_its_own_fields(self) -> None:
+        """If this failed, a blank line would end the body, or a line with headers would lose the copied ones."""
+        body = b'{"value": null, "headers": {"h": "1"}}\n\n{"value": ""}'
+        self.assertEqual(
+            [each[1:3] for each in posted(body, "copy_header=id&header=u=2", NDJSON, ("id", b"7"))],
+            [(None, [("h", b"1"), ("id", b"7")]), (b"", [("u", b"2"), ("id", b"7")])],
+        )

@@ -69,6 +69,9 @@ class AdmissionTests(RestSiteCase):
             (RECORDS, STREAM, 200),
             ("/subjects", STREAM, 401),
             ("/events", STREAM, 401),
+            ("/events/topics/a", STREAM, 401),
+            ("/metrics/healthz", "", 401),
+            ("/healthz/x", "", 401),
         ):
             self.assertEqual(self.status(path, WRONG + headers), status, path)
         for path, status in {
@@ -91,11 +94,13 @@ class AdmissionTests(RestSiteCase):
         for path, origin, allowed in (
             (RECORDS, ALLOWED, True),
             (RECORDS, "Origin: https://other.example\r\n", False),
+            (RECORDS, "Origin: https://app.example.test\r\n", False),
             ("/api/cluster", ALLOWED, False),
+            ("/api/topics", ALLOWED, False),
         ):
             self.assertEqual(b"access-control-allow-origin" in self.ask(path, headers=origin).value().lower(), allowed)
             self.assertEqual(self.status(path, origin + WRONG, "OPTIONS"), 204 if allowed else 401)
-        self.assertEqual([call.foreign for call in self.calls], [False, True])
+        self.assertEqual([call.foreign for call in self.calls], [False, True, True])
 
     def test_events_end_with_the_credential(self):
         """If this failed, a removed user would keep receiving the node's events."""
@@ -119,6 +124,20 @@ class AdmissionTests(RestSiteCase):
         self.assertEqual((self.connect()[0], waiting.connected), (None, True))
         self.server.end()
         self.assertEqual((port.stopListening.call_count, waiting.connected), (1, False))
+
+    def test_checks_that_also_apply_on_loopback(self):
+        """If this failed, a local process could act without a password, or a rebound name could read a stream."""
+        script = "Content-Type: application/json\r\nX-Nebula-Console: 1\r\n"
+        self.assertEqual(self.status("/api/actions/publish", WRONG + script, "POST", "{}", to="127.0.0.1"), 401)
+        self.assertEqual(self.verified, ["wrong"])
+        self.assertEqual(self.status(f"http://other.example{RECORDS}", STREAM, to="127.0.0.1"), 421)
+
+    def test_a_body_is_limited_over_all_its_chunks(self):
+        """If this failed, a chunked body would have no limit, or its beginning would be stored."""
+        self.patch(server, "MAX_BODY_BYTES", 4)
+        client = self.ask(RECORDS, "POST", "Transfer-Encoding: chunked\r\n")
+        client.protocol.dataReceived(b"3\r\nabc\r\n2\r\nde\r\n" + LAST_CHUNK)
+        self.assertEqual((client.value().split()[1], self.calls), (b"413", []))
 
 
 class ResponseTests(RestSiteCase):
@@ -210,3 +229,15 @@ class ResponseTests(RestSiteCase):
         self.assertIn(b"100 Continue", upload.value())
         preflight = self.ask(RECORDS, "OPTIONS", f"{ALLOWED}Access-Control-Request-Headers: authorization\r\n")
         self.assertIn(b"allow-headers: authorization", preflight.value().lower())
+
+    def test_a_download_that_fails_midway_is_aborted(self):
+        """If this failed, curl would report success for a file that lacks records."""
+
+        async def search(_query, _reader):
+            yield {"record": {"offset": 0}}
+            yield {"searched": {"done": True, "why": "a-0 is not on this node"}}
+
+        self.console.records = search
+        for client in self.ask("/api/records?topic=a&download=1"), self.stream(b"a", fail(ValueError())):
+            self.assertEqual((client.aborted, client.value().endswith(LAST_CHUNK)), (True, False))
+        self.assertEqual(len(self.flushLoggedErrors(ValueError)), 1)

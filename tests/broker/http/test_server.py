@@ -16,8 +16,9 @@ from twisted.internet.testing import MemoryReactorClock, StringTransportWithDisc
 from twisted.trial.unittest import SynchronousTestCase
 
 from generators.metrics_page import page
-from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS, RESERVE
-from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS, MAX_WAITING
+from nebula.broker.http import connections, events
+from nebula.broker.http.connections import GRACE_S, HEADER_S, MAX_CONNECTIONS, MAX_PIPELINED_REQUESTS
+from nebula.broker.http.events import KEEP_ALIVE_S, MAX_STREAMS
 from nebula.broker.http.server import HttpServer
 from nebula.broker.monitoring.metrics import METRICS, by_topic, exposed
 from nebula.broker.monitoring.observer import EVENTS, EventLog
@@ -132,8 +133,10 @@ class PageTests(SiteCase):
     def test_a_probe_that_goes_away(self) -> None:
         """Broken: an answer that comes after its asker has gone is a traceback in the log."""
         self.node.missing = Deferred()
-        self.ask("/readyz").loseConnection()
+        probe = self.ask("/readyz")
+        probe.loseConnection()
         self.node.missing.callback([])
+        self.assertEqual((probe.value(), self.flushLoggedErrors()), (b"", []))
 
     def test_other_pages_and_methods(self) -> None:
         """Broken: the site writes, or shows what it is made of."""
@@ -186,14 +189,16 @@ class PageTests(SiteCase):
         """Broken: silent connections make a healthy node look dead,
         or whoever reaches the port takes all of the node's descriptors."""
         stream = self.ask("/events")
-        held = [self.connect()[1] for _ in range(MAX_CONNECTIONS - 1)]
+        self.assertEqual(self.server.connections.limit, MAX_CONNECTIONS)
+        self.server.connections.limit = limit = MAX_STREAMS + 4
+        held = [self.connect()[1] for _ in range(limit - 1)]
         self.clock.advance(GRACE_S)
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
         self.assertEqual([each.aborted for each in (stream, *held[:2])], [False, True, False])
         for _ in held:
             self.ask("/events")
         self.assertEqual(self.answer("/healthz"), (200, "alive\n"))
-        self.assertEqual(len(self.server.connections.protocols), MAX_CONNECTIONS)
+        self.assertEqual(len(self.server.connections.protocols), limit)
 
     def test_idle_connections_never_evict_working_ones(self) -> None:
         """If this failed, connection pools would reset a stream, an upload, or a request that has not been read yet."""
@@ -210,13 +215,14 @@ class PageTests(SiteCase):
         """If this failed, an overloaded node would look dead, end an EventSource for good,
         or take connections without limit."""
         self.server.connections.limit = 3
+        self.patch(connections, "RESERVE", reserve := 5)
         streams = [self.ask("/events") for _ in range(3)]
         self.assertEqual([self.answer(path)[0] for path in ("/", "/events", "/healthz")], [503, 503, 200])
         browser = self.ask("/events", headers="Accept: text/event-stream\r\n").value()
         self.assertRegex(browser, rb"(?s)^HTTP/1.1 200 .*text/event-stream.*retry: 1000\n: All HTTP connections")
-        for _ in range(2 * RESERVE):
+        for _ in range(2 * reserve):
             self.connect()[0].dataReceived(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n")
-        self.assertEqual(len(self.server.connections.protocols), 3 + RESERVE)
+        self.assertEqual(len(self.server.connections.protocols), 3 + reserve)
         self.assertEqual(self.answer("/healthz")[0], 200)
         self.assertEqual([each.connected for each in streams], [True] * 3)
 
@@ -247,6 +253,11 @@ class PageTests(SiteCase):
             "evil.example": 421,
             "evil.example:8001": 421,
             "localhost.evil.example": 421,
+            "notlocalhost": 421,
+            "a.localhost.example": 421,
+            "127.0.0.1.example": 421,
+            f"{gethostname()}.example": 421,
+            "App.Localhost": 200,
             "localhost:8001": 200,
             "127.0.0.1:8001": 200,
             "[::1]:8001": 200,
@@ -257,6 +268,29 @@ class PageTests(SiteCase):
             protocol.dataReceived(f"GET /healthz HTTP/1.1\r\nHost: {name}\r\n\r\n".encode())
             self.assertEqual(int(transport.value().split()[1]), status, name)
         self.assertEqual(self.answer("/healthz")[0], 200, "elsewhere it may have any name")
+
+    def test_the_connection_that_is_idle_longest_is_replaced(self) -> None:
+        """If this failed, a connection that was just used would be closed, or finished requests would count as load."""
+        self.server.connections.limit = 2
+        first, second = self.ask("/"), self.ask("/")
+        self.clock.advance(1)
+        first.protocol.dataReceived(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+        self.assertEqual((self.answer("/")[0], first.connected, second.connected), (200, True, False))
+
+    def test_replaced_connections_that_never_drain_are_aborted(self) -> None:
+        """If this failed, clients that stop reading would keep descriptors, or a download would lose its end."""
+        self.patch(connections, "RESERVE", 1)
+        self.patch(Socket, "loseConnection", lambda _self: None)
+        self.server.connections.limit = 1
+        clients = [self.ask("/healthz") for _ in range(3)]
+        for step, aborted in (
+            (lambda: self.clock.advance(connections.FLUSH_S - 1), [True, False, False]),
+            (lambda: self.clock.advance(1), [True, True, False]),
+            (lambda: self.ask("/healthz"), [True, True, False]),
+            (self.server.end, [True, True, True]),
+        ):
+            step()
+            self.assertEqual([each.aborted for each in clients], aborted)
 
 
 class MetricsTests(SiteCase):
@@ -368,21 +402,25 @@ class EventTests(SiteCase):
 
     def test_a_slow_reader_is_dropped(self) -> None:
         """Broken: one reader that does not read costs memory without end."""
+        self.patch(events, "MAX_WAITING", limit := 10)
         transport = self.ask("/events")
         (slow,) = self.server.events.streams
         fine = self.ask("/events")
         slow.pauseProducing()
-        for number in range(MAX_WAITING):
+        for number in range(limit):
             self.node.events.emit("node", str(number))
         self.assertFalse(transport.aborted)
         slow.resumeProducing()
-        self.assertEqual(len(self.events(transport)), MAX_WAITING)
+        self.assertEqual(len(self.events(transport)), limit)
         slow.pauseProducing()
-        for number in range(MAX_WAITING + 1):
+        for number in range(limit + 1):
             self.node.events.emit("node", str(number))
         self.assertTrue(transport.aborted)
-        self.assertEqual(len(self.events(fine)), 2 * MAX_WAITING + 1)
+        self.assertEqual(len(self.events(fine)), 2 * limit + 1)
         self.assertEqual(len(set(self.server.events.streams)), 1)
+        fine.loseConnection()
+        for number in range(EVENTS):
+            self.node.events.emit("node", str(number))
         self.assertEqual(len(self.node.recent), EVENTS)
 
     def test_streams_are_bounded_and_end(self) -> None:

@@ -7,11 +7,12 @@ from unittest.mock import Mock
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.http.api import following
 from nebula.broker.http.console import console, transactions
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.http.console.tables import BadRequest
-from nebula.broker.kafka.auth.exchange import AuthenticatedUser, Reply
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.cluster.access.quotas import AlterQuotas
 from tests.broker.http.console.test_console import ConsoleCase
 from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, finish
@@ -110,8 +111,50 @@ class PermissionTests(AccessCase):
         self.me, self.node.cluster.caught_up = ROOT, False
         requests = self.console.report("topics", ROOT), self.search(), self.console.act("topic-delete", ORDERS, ROOT)
         self.assertEqual([*map(self.status, requests)], [503] * 3)
+        for path in "groups", "rights", "users", "may", "transactions", "topics/orders":
+            self.assertEqual(self.status(self.console.report(path, ROOT)), 503, path)
         for path, status in {"nodes": 200, "stop?node=n1": 200, "stop?node=n1&node=n9": 400, "stop": 400}.items():
             self.assertEqual(self.status(self.console.report(path, ROOT)), status, path)
+
+    def test_a_live_search_ends_when_only_describing_is_left(self):
+        """If this failed, a user who loses READ, but may still write, would keep seeing new records."""
+        allow_only(self.node, "read topic orders")
+        lines = self.console.records(SEARCH | {"live": ["1"]}, ALICE)
+        self.assertFalse(finish(self.node, following(lines))["searched"]["done"])
+        allow_all_but(self.node, "read topic orders")
+        append(self.node, "orders", b"secret")
+        self.assertIn("alice read topic orders", finish(self.node, following(lines))["searched"]["why"])
+
+    def test_events_need_the_permission_to_describe_the_cluster(self):
+        """If this failed, a user of topics would see the events of everything, or a scraper would need an ACL."""
+        self.patch(self.console, "reader", lambda *_: ALICE)
+
+        async def admit(whole):
+            self.console.admit("", "", whole)
+
+        self.assertEqual(self.status(admit(False)), 200)
+        self.assert_needs(["describe cluster"], admit, True)
+        allow_all_but(self.node, "describe cluster")
+        self.events.emit("node", "ready")
+        sent = set()
+        self.addCleanup(self.console.follow({"watch": ["/api/me"]}, "", ALICE)(lambda name, *_: sent.add(name)))
+        self.get("me")
+        self.node.step_on(1)
+        self.assertEqual(sent, {"answer"})
+
+    def test_parts_of_pages_have_their_own_permissions(self):
+        """If this failed, one permitted group would reveal all groups of a topic, or a sorted list all topics."""
+        self.node.create("orders2")
+        groups = [{"group": name, "lag": 0} for name in ("mine", "mine2")]
+        self.patch(console.GroupHandlers, "readers", lambda *_: succeed({"orders": groups}))
+        allow_only(
+            self.node, "describe topic orders", "describe group mine", "describe cluster", "describe_configs cluster"
+        )
+        self.assertEqual(self.get("topics", "orders")["groups"], groups[:1])
+        for query in {"internal": "1"}, {"sort": "records"}, {"q": "ord"}:
+            found = self.get("topics", **query)
+            self.assertEqual(([row["topic"] for row in found["rows"]], found["total"]), (["orders"], 1), query)
+        self.assertEqual(self.get("users")["rows"][0]["quotas"], {})
 
 
 class RestrictedConsoleTests(AccessCase):
@@ -184,3 +227,29 @@ class TokenTests(SynchronousTestCase):
         authenticator.lacks_acls = True
         self.assertEqual(self.assertRaises(BadRequest, users.reader, *request).status, 503)
         self.assertEqual(self.assertRaises(BadRequest, users.reader, "", "127.0.0.9").status, 401)
+
+    def test_each_rejection_is_reported_with_its_address(self):
+        """If this failed, wrong passwords or tokens would be missing from the audit log."""
+        rejected = CredentialsRejected("wrong")
+        for header in "Bearer x", "Basic YTpi":
+            authenticator = Mock(lacks_acls=False)
+            authenticator.by_bearer.side_effect = authenticator.by_password.side_effect = rejected
+            users = ConsoleUsers(Mock(enabled=True), authenticator)
+            self.successResultOf(users.prove(header, "127.0.0.9"))
+            authenticator.failed.assert_called_once_with("127.0.0.9", "HTTP", rejected)
+            self.assertEqual(self.assertRaises(BadRequest, users.reader, header, "127.0.0.9").status, 401)
+        authenticator.by_password.assert_called_once_with("127.0.0.9", "a", "b")
+
+    def test_a_cached_credential_admits_only_itself_until_it_is_revoked(self):
+        """If this failed, a similar header would be admitted, or a token would outlast its key."""
+        authenticator = Mock(
+            lacks_acls=False, wall_ms=int, by_bearer=lambda token: Reply(b"", AuthenticatedUser(token, 1000))
+        )
+        users = ConsoleUsers(Mock(enabled=True), authenticator)
+        users.prove("Bearer alice", "")
+        for header in "Bearer Alice", "Bearer alice2", "Basic alice":
+            self.assertRaises(BadRequest, users.reader, header, "")
+        self.assertEqual(users.reader("Bearer alice", "").principal, "User:alice")
+        for key in "another key", None:
+            authenticator.key_of.return_value = key
+            self.assertRaises(BadRequest, users.reader, "Bearer alice", "")

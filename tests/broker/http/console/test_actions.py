@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import time
+from types import SimpleNamespace
 
 from twisted.internet.defer import succeed
 
 from nebula.broker.http.console.internal_calls import InternalCalls
 from nebula.broker.http.console.tables import BadRequest
+from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
 from nebula.records.schedules import schedule_topic
 from nebula.wire import errors
@@ -123,15 +125,24 @@ class EffectTests(ConsoleCase):
         self.act("right-remove", **READ)
         others |= {rule._replace(host="127.0.0.9", pattern=each) for each in (Pattern.LITERAL, Pattern.PREFIXED)}
         self.assertEqual(self.state.access.acls.rules, others)
+        self.node.submit(AddRules((rule,)))
+        for difference in {"allow": False}, {"host": "127.0.0.9"}, {"name": "*"}:
+            self.act("right-remove", **READ | difference)
+            others.remove(rule._replace(**difference))
+            self.assertEqual(self.state.access.acls.rules, {rule, *others})
 
     def test_a_published_record_keeps_its_bytes(self):
         """If this failed, an empty value would become a tombstone, or binary data would be stored as text."""
         for value in None, "", {"base64": "AP8="}:
-            done = self.act("publish", topic="orders", partition=1, key="k", value=value)
+            done = self.act(
+                "publish", topic="orders", partition=1, key="k", value=value, headers=[{"name": "h", "value": value}]
+            )
         self.assertEqual(
             [(each.key, each.value) for each in stored(self.node, "orders", 1)],
             [(b"k", None), (b"k", b""), (b"k", b"\0\xff")],
         )
+        for each in stored(self.node, "orders", 1):
+            self.assertEqual(list(each.headers), [("h", each.value)])
         self.assertIn('"value": "base64:AP8="', done["command"])
 
     def test_resetting_a_share_group(self):
@@ -185,3 +196,55 @@ class EffectTests(ConsoleCase):
             BadRequest, finish, self.node, self.console.act("group-delete", {"group": "g"}, ROOT)
         )
         self.assertEqual((refused.status, str(refused)), (503, "g has no coordinator right now."))
+
+    def test_an_error_in_the_response_fails_the_action(self):
+        """If this failed, a change that the cluster refuses after the console's checks would be reported as done."""
+        kafka, rows = (
+            InterceptedCalls(self.node),
+            [{"error_code": each} for each in (errors.INVALID_REQUEST, errors.NONE)],
+        )
+        self.patch(self.node.calls, "dispatch", kafka.dispatch)
+        self.node.submit(AddRules((acl("read topic orders"),)))
+        orders, group = {"topic": "orders"}, {"group": "g"}
+        for name, body, api, response in (
+            ("topic-delete", orders, "DeleteTopics", {"responses": rows}),
+            ("topic-configure", orders, "IncrementalAlterConfigs", {"responses": rows}),
+            ("group-configure", group, "IncrementalAlterConfigs", {"responses": rows}),
+            ("group-reset", group | orders | {"to": "latest"}, "OffsetCommit", {"topics": [{"partitions": rows}]}),
+            ("topic-resend", orders, "OffsetCommit", {"topics": [{"partitions": rows}]}),
+            ("right-add", READ | {"user": "bob"}, "CreateAcls", {"results": rows}),
+            ("right-remove", READ, "DeleteAcls", {"filter_results": rows}),
+        ):
+            kafka.handlers[api] = lambda request, execute: execute() if request.get("validate_only") else response
+            self.assertEqual(self.refused(name, **body).status, 409, name)
+
+    def test_a_topic_gets_exactly_the_requested_configs(self):
+        """If this failed, a topic would get the default retention, or lose one config when another is changed."""
+        self.act("topic-create", topic="new", partitions=2, configs={"retention.ms": -1, "retention.bytes": 9})
+        self.act("topic-configure", topic="new", configs={"retention.bytes": None, "delete.retention.ms": 0})
+        topic = self.node.cluster.topic("new")
+        self.assertEqual((len(topic.partitions), topic.own), (2, {"retention.ms": "-1", "delete.retention.ms": "0"}))
+        self.assertEqual(self.refused("topic-create", topic="wide", replicas=3).status, 409)
+
+    def test_warnings_cover_all_partitions_and_the_clusters_defaults(self):
+        """If this failed, a dialog would understate a deletion, or not warn when a cluster default takes effect."""
+        append(self.node, "orders", b"v", partition=2)
+        self.act("topic-configure", topic="orders", configs={"retention.ms": "2d"})
+        self.patch(self.state.topics, "defaults", {"retention.ms": "1000"})
+
+        def previews():
+            unset = self.act("topic-configure", topic="orders", configs={"retention.ms": None}, preview=True)
+            return unset["warning"] + self.act("topic-delete", topic="orders", preview=True)["text"]
+
+        self.assertRegex(previews(), "1 second: 4 records right now.* its 4 records")
+        of_topic, leaderless = ClusterSnapshot.of_topic, SimpleNamespace(leader=None, commit=None, start=None)
+        self.patch(ClusterSnapshot, "of_topic", lambda *arguments: [*of_topic(*arguments)[:2], leaderless])
+        self.assertRegex(previews(), "1 second[^:].* an unknown number of records")
+
+    def test_a_reset_moves_only_the_named_partitions(self):
+        """If this failed, a group would skip or repeat the records of a partition that was not named."""
+        append(self.node, "orders", b"a", b"b", partition=2)
+        for to, wanted in ({"2": 1}, {0: 1, 2: 1}), ("latest", {0: 3, 1: 0, 2: 2}), ({"0": 0}, {0: 0, 1: 0, 2: 2}):
+            self.act("group-reset", group="g", topic="orders", to=to)
+            self.assertEqual(self.offsets(), wanted, to)
+        self.assertEqual(self.refused("group-reset", group="g", topic="orders", to={"0": 1, "3": 1}).status, 400)

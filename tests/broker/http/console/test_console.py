@@ -18,7 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
-from nebula.broker.http.console import search
+from nebula.broker.http.console import partition_search, search
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, CredentialsRequired
@@ -60,6 +60,7 @@ class ConsoleCase(SynchronousTestCase):
     settings: dict[str, Any] = {}
 
     def setUp(self) -> None:
+        self.patch(partition_search, "installed_decoders", dict)
         self.node = node = ManualBroker(group_initial_delay=0.0, **self.settings)
         self.events = EventLog("n1")
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
@@ -321,8 +322,8 @@ class ConsoleTests(ConsoleCase):
         """Broken: a cluster that nobody looks at is gone through every second for ever."""
         self.get("cluster")
         calls = [call for call in self.node.clock.getDelayedCalls() if call.active()]
-        for _ in range(80):
-            self.node.step_on(0.1)
+        for _ in range(20):
+            self.node.step_on(0.5)
         self.assertLess(len([call for call in self.node.clock.getDelayedCalls() if call.active()]), len(calls))
 
     def test_events_are_listed_and_resumed(self) -> None:
@@ -356,7 +357,7 @@ class SearchTests(ConsoleCase):
             replica = self.node.replicas.by_name[TopicPartition("orders", number % 3)]
             batch = build_batch(rows, codec=number % 2)
             replica.append(batch, read_header(batch))
-            self.node.step_on(0.001)
+        self.node.step_on(0.001)
 
     def find(self, **query: str) -> tuple[list[int], dict[str, Any]]:
         """The numbers of the orders that were found, and the last line."""
@@ -458,8 +459,8 @@ class SearchTests(ConsoleCase):
         following = Deferred.fromCoroutine(follow())
         for step in (partial(self.append, 102), partial(self.end, 1, False), partial(self.end, 2, True)):
             step()
-            for _ in range(20):
-                self.node.step_on(0.1)
+            for _ in range(8):
+                self.node.step_on(0.25)
         self.wait(following)
         self.assertEqual(found, [102, 101])
 
@@ -478,7 +479,7 @@ class SearchTests(ConsoleCase):
         self.patch(search, "PIECE_BYTES", 1)
         self.append(100, count=7)
         for order in ("newest", "oldest"):
-            self.assertEqual(self.find(key="late", order=order)[0], [100] * 7, order)
+            self.assertEqual(self.find(key="late", order=order, from_="55")[0], [100] * 7, order)
 
     def test_bad_questions(self) -> None:
         """Broken: a slip in a filter looks like a topic without such records."""
@@ -493,6 +494,23 @@ class SearchTests(ConsoleCase):
         self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
         self.patch(PartitionSearcher, "has", lambda _self, _topic, partition: partition == 0)
         self.assertEqual((self.find(limit="1")[0], receivers), ([59], {("n1", 0), ("n2", 1), ("n2", 2)}))
+
+    def test_a_live_search_sends_each_record_once(self) -> None:
+        """If this failed, a commit would repeat the records between those of its transaction, or lose later ones."""
+        self.patch(partition_search, "MAX_MATCHES", 1)
+        for second, producer_id in (100, 1), (101, -1), (102, 1):
+            self.append(second, producer_id)
+        lines = self.console.records({"topic": ["orders"], "from": ["100"], "live": ["1"], "limit": ["3"]}, self.me)
+
+        async def follow() -> list[float]:
+            return [line["record"]["ts"] async for line in lines if "record" in line]
+
+        following = Deferred.fromCoroutine(follow())
+        for _ in range(3):
+            self.node.step_on(search.LIVE_S)
+        self.end(1, True)
+        self.node.step_on(search.LIVE_S)
+        self.assertEqual(self.wait(following), [101, 100, 102])
 
 
 class ActionTests(ConsoleCase):
@@ -745,8 +763,8 @@ class RightsTests(ConsoleCase):
         self.console.follow({}, "", self.me)(lambda _name, _place, data: told.append(data["type"]))
         for event in ("ready", "stopping"):
             self.events.emit("node", event)
-            for _ in range(50):
-                self.node.step_on(0.1)
+            for _ in range(10):
+                self.node.step_on(0.5)
             self.assertEqual(told, ["ready"])
             self.node.submit(RemoveRules((Filter(),)))
         self.assertIn("nebula acl add alice", self.successResultOf(found)[-1]["searched"]["why"])

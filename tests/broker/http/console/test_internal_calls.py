@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
+from unittest.mock import ANY, Mock
 
 from twisted.internet.defer import Deferred, TimeoutError, fail, succeed
 from twisted.internet.task import Clock
@@ -78,3 +79,25 @@ class InternalCallTests(SynchronousTestCase):
         self.assertEqual(
             self.status(TimeoutError(), errors.TOPIC_ALREADY_EXISTS, api="CreateTopics", validate_only=True), 409
         )
+
+    def test_each_api_has_its_own_error_for_already_done(self):
+        """If this failed, a reset of a missing group would succeed after a timeout, or a finished removal fail."""
+        for api, code, status in (
+            ("UnregisterBroker", errors.BROKER_ID_NOT_REGISTERED, 200),
+            ("OffsetCommit", errors.GROUP_ID_NOT_FOUND, 409),
+            ("CreateTopics", errors.UNKNOWN_TOPIC_ID, 409),
+        ):
+            self.assertEqual(self.status(TimeoutError(), code, api=api), status, api)
+
+    def test_a_request_goes_to_the_coordinator_of_its_key(self):
+        """If this failed, another coordinator would be asked, or waiting for one would count as an attempt."""
+        topic = SimpleNamespace(partitions=[SimpleNamespace(group=100 + index) for index in range(7)])
+        cluster = Mock(topic={"state": topic}.get, wait_until=lambda *_: succeed(None), live_leader=lambda _: (None, 1))
+        cluster.ask_leader.return_value = succeed({"error_code": errors.GROUP_ID_NOT_FOUND})
+        calls = InternalCalls(cluster, clock := Clock(), None)
+        done = Deferred.fromCoroutine(calls.run("DeleteGroups", {}, ALICE, "", lambda: calls.coordinator("a", "state")))
+        cluster.live_leader = lambda _group: ("n2", 1)
+        clock.advance(1)
+        self.assertEqual(self.failureResultOf(done, BadRequest).value.status, 409)
+        group = 100 + ord("a") % 7  # Java's hash code of the key
+        cluster.ask_leader.assert_called_once_with(group, ANY, "DeleteGroups", {}, "User:alice", "127.0.0.1")

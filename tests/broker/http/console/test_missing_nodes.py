@@ -192,3 +192,28 @@ class ListTests(ReportedCase):
             self.successResultOf(mirrored(statuses, query(mirror="dc1", q="a-1")))["rows"][0]["state"], "failing"
         )
         self.assertEqual(self.refusal(mirrored(statuses, query(mirror="dc2"))).status, 404)
+
+    def test_one_missing_coordinator_makes_the_groups_incomplete(self):
+        """If this failed, the coordinators that respond would hide the one that does not."""
+        handlers = GroupHandlers(self.snapshot, lambda *_: succeed(None), Mock())
+        self.create(OFFSETS_TOPIC, "n1", "n2 n1 n3", "n3")
+        self.stop("n3")
+        self.assertEqual(handlers.incomplete(), "Not all nodes have reported their groups yet.")
+        self.stop("n2")
+        self.assertEqual(handlers.incomplete(), "Some groups have no coordinator right now.")
+        # The keys c, a and b belong to the partitions 0, 1 and 2.
+        self.assertEqual([self.refusal(handlers.one(name)).status for name in "cab"], [404, 503, 503])
+        self.snapshot.news["n1"].groups["c"] = {"group": "c", "lag": None, "topics": {"t": (0, 0), "u": None}}
+        self.assertEqual(handlers.unmeasured(), "The lag of c has not been measured yet.")
+
+    def test_the_used_acls_of_all_nodes_are_combined(self):
+        """If this failed, an ACL would look unused because another node's clients use other ones."""
+        rules = {name: [acl(f"read topic {name}")] for name in (*NODES, "unused")}
+        self.state.carry_out(AddRules(tuple(rule for (rule,) in rules.values())))
+        handlers = permissions.AclHandlers(self.snapshot, Mock(enabled=True), clock := Clock(), responses(rules))
+        for wanted in [True, True, True, False], [True, True, None, None]:
+            self.assertEqual(
+                [row["used"] for row in self.successResultOf(handlers.list_acls({}, pace()))["rows"]], wanted
+            )
+            self.stop("n3")
+            clock.advance(permissions.FRESH_S)

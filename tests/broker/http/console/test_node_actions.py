@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from twisted.internet.defer import succeed
 
 from nebula.broker.http.console import node_actions
-from nebula.cluster.commands import Reassign
+from nebula.cluster.commands import Reassign, RegisterNode
 from nebula.levels import DRAIN_ORDER
 from tests.broker.http.console.reported import ReportedCase
 from tests.broker.http.nodes import ROOT
@@ -77,3 +77,30 @@ class NodeActionTests(ReportedCase):
             self.assertEqual(self.transferred, ["n2"] * doing)
         self.stop("n2")
         self.assertEqual(self.refusal(self.actions.give_up(N2, ROOT, True)).status, 409)
+
+    def test_a_drain_covers_internal_topics_and_moves_in_progress(self):
+        """If this failed, a drained node would keep the groups' offsets, or receive a replica afterwards."""
+        self.create("a", "n1", "n2")
+        self.create("__consumer_offsets", "n2")
+        self.state.carry_out(Reassign("a", 0, ("n2",)))
+        self.state.carry_out(Reassign("a", 1, ("n3",)))
+        self.state.level = DRAIN_ORDER
+        self.successResultOf(self.actions.drain(N2, ROOT, True))
+        _order, moves = (body for _api, body, _rows in self.requests)
+        moved = [(topic["name"], row["partition_index"]) for topic in moves["topics"] for row in topic["partitions"]]
+        self.assertCountEqual(moved, [("a", 0), ("__consumer_offsets", 0)])
+
+    def test_a_drain_is_recorded_only_if_it_can_be_complete(self):
+        """If this failed, an empty node would get new replicas, or a partial drain would be reported as a whole."""
+        self.successResultOf(self.actions.drain(N2, ROOT, True))
+        self.create("a", "n2", "n1 n2 n3")
+        self.assertEqual(self.refusal(self.actions.drain(N2 | {"fewer": False}, ROOT, True)).status, 409)
+        self.assertEqual([api for api, *_ in self.requests], ["IncrementalAlterConfigs"])
+
+    def test_a_drain_keeps_replicas_in_different_racks(self):
+        """If this failed, the loss of one rack would take both replicas after a drain."""
+        self.create("a", "n1 n2")
+        self.state.carry_out(RegisterNode("n4", "disk", "127.0.0.1", 5000))
+        self.snapshot.heard = frozenset(self.snapshot.meet())
+        self.patch(type(self.state), "racks", {"n1": "east", "n2": "west", "n3": "east", "n4": "west"})
+        self.assertEqual(self.successResultOf(self.actions.drain(N2, ROOT, False)).changes[0]["to"], "n1, n4")

@@ -12,6 +12,7 @@ from nebula.broker.http.console.partition_search import NotHere, PartitionSearch
 from nebula.broker.http.console.search import MAX_DOWNLOAD_RECORDS, asked
 from nebula.broker.http.decoders import CUT
 from nebula.model import TopicPartition
+from nebula.records.batch import read_header
 from nebula.records.record import build_batch, read_records
 from tests.broker.http.nodes import append, finish, replica_of
 from tests.support.simulator.broker import ManualBroker
@@ -24,7 +25,9 @@ class FilterTests(SynchronousTestCase):
     def test_conditions(self):
         """If this failed, a search would miss a record, or show one that does not match."""
         batch = bytes(
-            build_batch([(b"key", b'{"a": {"id": 9007199254740993, "ok": true}}', [("trace", b"4bf9")], 1000)])
+            build_batch(
+                [(b"key", b'{"a": {"id": 9007199254740993, "ok": true}}', [("trace", b"4bf9"), ("other", None)], 1000)]
+            )
         )
         (record,) = read_records(batch)
         for name, matching, other in (
@@ -57,6 +60,12 @@ class FilterTests(SynchronousTestCase):
         ):
             replicas = Mock(by_name={TopicPartition("a", 0): Mock(**follower | state)})
             self.assertEqual(PartitionSearcher(replicas, JobsAtOnce(), False).has("a", 0), wanted, state)
+
+    def test_the_bounds_of_transactions(self):
+        """If this failed, a committed batch would be hidden by its neighbour's abort, or an aborted one be shown."""
+        uncommitted = partition_search.UncommittedRecords({1: 8}, [(1, 1, 3), (1, 5, 7), (2, 3, 5)])
+        found = [uncommitted.state(Mock(is_transactional=True, producer_id=1, base_offset=at)) for at in range(10)]
+        self.assertEqual(found, [None, "aborted", "aborted", None, None, "aborted", "aborted", None, "open", "open"])
 
 
 class PieceTests(SynchronousTestCase):
@@ -97,3 +106,11 @@ class PieceTests(SynchronousTestCase):
         self.patch(replica, "read_failed", Mock())
         self.assertRaises(NotHere, self.scan, 0, 9)
         replica.read_failed.assert_called_once_with(error)
+
+    def test_records_above_the_high_watermark_are_not_searched(self):
+        """If this failed, a search would show a record that a failover can lose, or a reset would skip it."""
+        batch = build_batch([(None, b"not committed", (), 1000)])
+        replica_of(self.node, "a").append(batch, read_header(batch))
+        searcher = PartitionSearcher(self.node.replicas, JobsAtOnce(), False)
+        self.assertEqual(self.successResultOf(searcher.span("a", 0, 0, 1 << 62))[:2], (0, 4))
+        self.assertEqual(self.scan(4, 9)[:2], ([], 4))

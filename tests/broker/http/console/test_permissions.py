@@ -9,6 +9,7 @@ from nebula.broker.kafka.auth.passwords import credential
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
 from nebula.cluster.access.quotas import AlterQuotas
 from tests.broker.http.console.test_console import ConsoleCase
+from tests.broker.http.nodes import ALICE, ROOT
 from tests.broker.http.responses import unlike
 
 TIER = "quick"
@@ -26,15 +27,11 @@ class PermissionTests(ConsoleCase):
         super().setUp()
         self.node.submit(
             credential("alice", "secret"),
-            credential("root", "r"),
             AddRules((READ, NEVER)),
             AlterQuotas((("user", "alice"),), (("producer_byte_rate", 5.0),)),
             AlterQuotas((("client-id", None),), (("consumer_byte_rate", 7.0),)),
         )
-        for said in ("Basic YWxpY2U6c2VjcmV0", "Basic cm9vdDpy"):
-            self.console.prove(said, "127.0.0.1")
-        self.alice = self.console.reader("Basic YWxpY2U6c2VjcmV0", "127.0.0.1")
-        self.me = self.console.reader("Basic cm9vdDpy", "127.0.0.1")
+        self.alice, self.me = ALICE, ROOT
 
     def list_acls(self, **query: str) -> dict[str, Any]:
         return {row["right"]: row["used"] for row in self.get("rights", **query)["rows"]}
@@ -85,9 +82,11 @@ class PermissionTests(ConsoleCase):
         """Broken: the page says that somebody may do what their program is refused,
         or names another rule as the reason."""
         nothing = Rule("User:eve", "*", Operation.ALL, Resource.TOPIC, Pattern.LITERAL, "orders", False)
-        self.node.submit(AddRules((nothing,)))
+        self.node.submit(AddRules((nothing, READ._replace(name="x", host="127.0.0.9"))))
         for query, allowed, why in (
             ({"user": "alice", "name": "orders"}, True, "alice may read topic orders."),
+            ({"user": "alice", "name": "x", "host": "127.0.0.9"}, True, "The deciding ACL"),
+            ({"user": "alice", "name": "x", "host": "127.0.0.8"}, False, "No ACL"),
             ({"user": "root", "name": "x"}, True, "super user"),
             ({"user": "alice", "name": "orders", "do": "write"}, False, "may not write topic ord…"),
             ({"user": "bob", "name": "x"}, False, "No ACL"),
@@ -103,6 +102,7 @@ class PermissionTests(ConsoleCase):
 
     def test_users(self) -> None:
         """Broken: a user is missing, or has the quota of another one."""
+        self.assertEqual([row["password"] for row in self.get("users")["rows"]], [True, False])
         found = {row["user"]: (row["super"], row["rights"], row["quotas"]) for row in self.get("users")["rows"]}
         self.assertEqual(found, {"alice": (False, 2, {"producer_byte_rate": 5.0}), "root": (True, 0, {})})
         self.assertEqual(

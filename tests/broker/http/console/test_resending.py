@@ -7,8 +7,9 @@ from unittest import mock
 from twisted.internet.defer import Deferred
 
 from nebula.broker.http.console import partition_search, record_actions
-from nebula.cluster.access.acls import AddRules
+from nebula.cluster.access.acls import AddRules, Pattern
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
+from nebula.records.schedules import schedule_topic
 from tests.broker.http.console.test_console import ConsoleCase
 from tests.broker.http.nodes import (
     ALICE,
@@ -104,7 +105,8 @@ class ResendTests(ConsoleCase):
         acknowledged = Deferred()
         with mock.patch.object(self.node.broker.publisher, "publish", return_value=acknowledged):
             first = Deferred.fromCoroutine(self.console.act("topic-resend", {"topic": "dead"}, self.me))
-            self.assert_refused(409)
+            for _click in range(2):
+                self.assert_refused(409)
         self.assertNoResult(first)
         acknowledged.callback({})
         self.assertTrue(self.wait(first)["done"])
@@ -157,3 +159,51 @@ class ResendTests(ConsoleCase):
         self.letter(b"text")
         self.patch(partition_search, "RAW", "a flag that the older release ignores")
         self.assert_refused(409)
+
+    def test_each_partition_has_its_own_progress(self):
+        """If this failed, one partition's offset or open transaction would hide the letters of another."""
+        self.patch(partition_search, "MAX_MATCHES", 1)
+        for value, partition in (b"a", 0), (b"b", 0), (b"c", 0), (b"d", 1):
+            self.letter(value, partition=partition)
+        self.assertEqual(self.resend(), "4 records went back to orders.")
+        self.letter(b"open", producer=1)
+        self.letter(b"later")
+        self.letter(b"e", partition=1)
+        self.resend()
+        self.assertEqual(b"".join(stored_values(self.node, "orders")), b"abcde")
+
+    def test_every_kind_of_acl_counts_for_the_writers(self):
+        """If this failed, a prefix, an address or a denial would be overlooked, and a made-up letter be published."""
+        self.node.create("own")
+        self.letter(b"a", "own 0 0")
+        self.letter(b"made up")
+        letters, target = acl("write topic dead"), acl("write topic orders")
+        for rules in (
+            (acl("write topic de")._replace(pattern=Pattern.PREFIXED),),
+            (acl("write topic *"), target._replace(allow=False)),
+            (letters, target._replace(host="127.0.0.9")),
+            (letters, target, acl("write topic dead", "bob"), acl("write topic own", "bob")),
+            (letters, acl("all group orders")),
+            (letters, acl("read topic orders")),
+        ):
+            allow_only(self.node, "write topic own")
+            self.node.submit(AddRules(rules))
+            self.assert_refused(403)
+        self.assertEqual(stored_values(self.node, "own"), [])
+
+    def test_a_letter_with_a_copy_needs_only_the_permission_to_write(self):
+        """If this failed, a reader of dead letters could publish to any topic, or a producer could not resend."""
+        self.letter(b"a")
+        self.me, reading = ALICE, ("read topic dead", "read group dead-resent")
+        allow_only(self.node, *reading, "read topic orders")
+        self.assert_refused(403)
+        allow_only(self.node, *reading, "write topic orders")
+        self.assertEqual(self.resend(), "1 record went back to orders.")
+
+    def test_a_schedule_topic_has_the_writers_of_its_target(self):
+        """If this failed, a made-up letter in a scheduled record would count as written by an administrator."""
+        name = schedule_topic("dead")
+        self.node.create(name, cleanup_policy="compact")
+        append(self.node, name, b"made up", key=b"id", headers=[(CLIENT_PREFIX + "topic", b"orders")])
+        allow_only(self.node, "write topic dead")
+        self.assertEqual(self.refused("topic-resend", topic=name).status, 403)

@@ -25,13 +25,17 @@ class ScriptedCalls:
     def __init__(self):
         self.states = ["Ongoing", "PrepareAbort"]
         self.fenced, self.markers = [], []
+        self.routes = set()
+        """Each request's API, the path of its errors, and what determined its receiver."""
 
-    async def coordinator(self, *_key):
-        return 1
+    async def coordinator(self, *key):
+        return key
 
     led_group = coordinator
 
-    async def run(self, api, body, _user, _rows, find_coordinator):
+    async def run(self, api, body, _user, rows, find_coordinator):
+        if api != "InitProducerId":
+            self.routes.add((api, rows, *await find_coordinator()))
         if api == "DescribeTransactions":
             return {"transaction_states": [{"transaction_state": self._state}]}
         if api == "DescribeProducers":
@@ -153,3 +157,29 @@ class TransactionTests(ReportedCase):
             self.successResultOf(transactions.open_here(Mock(shards=lambda: [shard]), checks)),
             {"coordinated": [(4, 1, "a", "Ongoing", 60), (3, 2, "b", "PrepareCommit", 60)], "held": [(4, 1, "t", 0)]},
         )
+
+    def test_all_partitions_of_exactly_that_producer_get_a_marker(self):
+        """If this failed, a partition would stay blocked, or a producer with a similar number would be aborted."""
+        self.reports["n3"]["held"] = [(HANGS_S, 88, "other", 0), (1, 8, "b", 2)]
+        self.assertEqual([self.refusal(self.abort(name)).status for name in ("", "pa", "pay2")], [404] * 3)
+        self.successResultOf(self.abort("8"))
+        self.assertEqual(
+            self.calls.routes,
+            {("DescribeProducers", "topics.partitions", *tp) for tp in (("a", 1), ("b", 2), ("ended", 0))}
+            | {("WriteTxnMarkers", "markers.topics.partitions", *tp) for tp in (("a", 1), ("b", 2))},
+        )
+
+    def test_only_an_observed_abort_counts(self):
+        """If this failed, an ended transaction would be reported as aborted, or another one's commit would matter."""
+        self.state.level = CHECKED_ABORTS
+        self.reports["n3"]["coordinated"] = [(5, 6, "pay2", "PrepareCommit", 60)]
+        self.successResultOf(self.abort("pay"))
+        self.calls.states = ["Empty"]
+        self.assertEqual((self.refusal(self.abort("pay")).status, self.calls.fenced), (409, ["pay"]))
+        self.assertEqual(self.calls.routes, {("DescribeTransactions", "transaction_states", "pay", TRANSACTIONS_TOPIC)})
+
+    def test_no_marker_while_a_coordinator_is_down(self):
+        """If this failed, a transaction would be aborted that the next coordinator commits."""
+        self.stop("n2")
+        self.assertEqual((self.refusal(self.abort("7")).status, self.calls.markers), (503, []))
+        self.assertEqual(self.listed()["incomplete"], "n2 did not report open transactions.")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred, succeed
 
@@ -13,9 +14,10 @@ from nebula.broker.http.rest import posted
 from nebula.broker.http.rest.calls import forward_kafka_request
 from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
 from nebula.broker.schedules.service import MAX_LISTED
-from nebula.cluster.commands import CreateTopic, DeleteTopic
+from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.levels import SCHEDULES
 from nebula.model import NebulaError
+from nebula.records.batch import read_header
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
 from nebula.records.schedules import AT, MAX_ID_BYTES, Schedule, schedule_topic
@@ -117,7 +119,7 @@ class PublishingTests(RestCase):
 
     def test_an_invalid_request_stores_nothing(self):
         """If this failed, the records before an invalid one would be stored, although the request is refused."""
-        self.node.create("small", cleanup_policy="compact", max_message_bytes="200")
+        self.node.create("small", cleanup_policy="compact,delete", max_message_bytes="200")
         self.patch(posted, "MAX_TOTAL_BYTES", 1000)
         self.patch(posted, "MAX_RECORDS", 3)
         self.patch(posted, "MAX_HEADERS", 1)
@@ -192,6 +194,32 @@ class PublishingTests(RestCase):
         self.node.create("t", max_message_bytes=str(len(build_batch([(None, bytes(99), (), 0)]))))
         self.assertEqual([self.status("POST /topics/t/records", bytes(size)) for size in (99, 100)], [200, 413])
 
+    def test_sequences_belong_to_a_partition_of_one_topic(self):
+        """If this failed, a record would be acknowledged as a duplicate of another, or refused for a sequence gap."""
+        orders, producer = self.node.cluster.topic("orders"), posted.PooledProducer(1)
+        recreated = SimpleNamespace(name="orders", topic_id="other", partitions=orders.partitions, configs={})
+        for topic, partition, sequence in (
+            (orders, 0, 0),
+            (orders, 1, 0),
+            (recreated, 0, 0),
+            (orders, 0, 2),
+            (orders, 0, 4),
+        ):
+            pair = [posted.PostedRecord(None, b"v", (), 0, partition)] * 2
+            ((_numbers, batch),) = posted.batches_of(pair, topic, 0, producer)[partition]
+            self.assertEqual(read_header(batch).base_sequence, sequence)
+
+    def test_a_request_for_many_partitions(self):
+        """If this failed, a partition would be left out, or a failure be hidden by the success of the others."""
+        self.node.submit(AddPartitions("orders", 2, ((0, ("n1",)),) * 31))
+        body = lines(*({"value": 1, "partition": index} for index in range(33)))
+        found = self.json(f"{POST}?lines", body)["records"]
+        self.assertEqual(found, [{"partition": index, "offset": 0} for index in range(33)])
+        self.refuse(errors.INVALID_RECORD)
+        reply = self.reply(f"{POST}?lines", body)
+        missing = [index for index, row in enumerate(json.loads(reply.body)["records"]) if row is None]
+        self.assertEqual((reply.status, missing), (422, [0, 32]))
+
 
 class PermissionTests(RestCase):
     settings = {**SECURED, "auto_create": True}
@@ -221,6 +249,8 @@ class PermissionTests(RestCase):
             ("DELETE /topics/a/schedules?id=1", "create cluster", 404),
             ("GET /topics/a/schedules", "create cluster", 404),
             ("GET /topics/a/records", "all topic a", 404),
+            ("POST /topics/a/records", "alter cluster", 404),
+            ("POST /topics/c/schedules?at=1h", "create topic c", 200),
             ("POST /topics/a/records", "create topic a", 200),
             ("POST /topics/b/records", "create cluster", 200),
         ):
@@ -274,3 +304,10 @@ class ScheduleTests(RestCase):
             self.assertEqual(self.status(line), status, line)
         self.node.cluster.state.level = SCHEDULES - 1
         self.assertEqual(self.status(f"POST {SCHEDULED}?at=1h"), 501)
+
+    def test_a_refused_write_is_not_acknowledged(self):
+        """If this failed, a record would be delivered after its cancellation was confirmed, or never."""
+        row = {"index": 0, "error_code": errors.INVALID_RECORD, "base_offset": -1, "record_errors": []}
+        refusal = {"responses": [{"name": "", "partition_responses": [row]}], "throttle_time_ms": 0}
+        self.kafka.handlers["Produce"] = lambda *_: refusal
+        self.assertEqual([self.status(f"POST {SCHEDULED}?at=1h"), self.status(f"DELETE {SCHEDULED}?id=a")], [422] * 2)

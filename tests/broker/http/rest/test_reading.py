@@ -11,7 +11,7 @@ from twisted.internet.defer import maybeDeferred, succeed
 from nebula.broker.http.console.console_users import CredentialsRequired
 from nebula.broker.http.rest import records, table_process
 from nebula.broker.http.source import EVENTS, RecordRequestRefused
-from nebula.cluster.commands import AddPartitions, DeleteTopic
+from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.levels import TAGGED_EVENT_IDS
 from nebula.model import NebulaError
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
@@ -91,7 +91,7 @@ class RangeTests(ReadingCase):
             "format=csv&values=xml",
         ):
             self.assertEqual(self.status(f"{GET}?{query}"), 400, query)
-        for query in "from=0:4", "from=0:1@00000000":
+        for query in "from=0:4", "from=0:0,1:2", "from=0:1@00000000":
             self.assertEqual(self.status(f"{GET}?{query}"), 416, query)
         partitions = [{"partition_index": 0, "offset": 2}]
         deletion = {"topics": [{"name": "orders", "partitions": partitions}], "timeout_ms": 1000}
@@ -100,6 +100,7 @@ class RangeTests(ReadingCase):
 
     def test_an_interrupted_response_fails(self):
         """If this failed, a removed user would keep reading, or an incomplete response would look complete."""
+        self.patch(records, "RETRY_TIMEOUT_S", 0.1)
         self.patch(table_process, "KEPT", 0)
         self.user = "alice"
         allow_only(self.node, "read topic orders")
@@ -201,6 +202,34 @@ class StreamTests(ReadingCase):
         self.assertRegex(self.next_piece(self.reply(GET, **resuming)), r"id: 0:0,1:0@\w+\nevent: reset\n")
         gone = "GET /topics/gone/records"
         self.assertEqual([self.status(gone, **resuming), self.status(gone, accept=EVENTS)], [503, 404])
+
+    def test_a_stream_ends_with_its_credential_or_its_topic(self):
+        """If this failed, a removed user would keep a stream, or old offsets would be used in a recreated topic."""
+        first, second = (self.reply(f"{GET}?format=events&partition=1&from=earliest&limit=2") for _ in range(2))
+        self.assertIn('"x"', self.next_piece(first) + self.next_piece(first))
+        self.user = None
+        append(self.node, "orders", b"y", partition=1)
+        self.assertRaises(CredentialsRequired, self.body_of, first)
+        self.user, old_position = "root", re.search("id: (.*)", self.next_piece(second))[1]
+        self.node.submit(DeleteTopic("orders"), CreateTopic("orders", "1" * 32, ((0, ("n1",)),) * 2))
+        self.assertEqual(self.assertRaises(RecordRequestRefused, self.body_of, second).status, 404)
+        self.assertEqual(self.status(f"{GET}?from={old_position}"), 416)
+
+    def test_each_outage_has_its_own_timeout(self):
+        """If this failed, the second failover in a stream's life would end it."""
+
+        def fail_once(_body, _execute):
+            self.kafka.handlers.clear()
+            raise NebulaError("the leader is unreachable")
+
+        stream = self.reply(f"{GET}?format=events&partition=0")
+        self.next_piece(stream)
+        self.patch(records, "RETRY_TIMEOUT_S", 1)
+        for value in "de":
+            append(self.node, "orders", value.encode())
+            self.kafka.handlers["Fetch"] = fail_once
+            self.assertIn(f'"{value}"', self.next_piece(stream))
+            self.node.step_on(2)
 
 
 class TableTests(ReadingCase):

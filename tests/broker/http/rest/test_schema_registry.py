@@ -6,6 +6,7 @@ import io
 import json
 from pathlib import Path
 from unittest import mock
+from uuid import UUID
 
 from twisted.internet.defer import Deferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
@@ -13,10 +14,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.calls.errors import OtherTerm, PeerGone
 from nebula.broker.http.rest import registry
 from nebula.broker.http.rest.calls import change_schema_registry
+from nebula.cluster.access.acls import AddRules
 from nebula.cluster.configs import FENCED
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
-from tests.broker.http.nodes import SECURED, allow_all_but, allow_only, append, finish, replica_of, stored
+from tests.broker.http.nodes import SECURED, acl, allow_all_but, allow_only, append, finish, replica_of, stored
 from tests.broker.http.rest.case import RestCase, framed
 
 TIER = "quick"
@@ -139,6 +141,41 @@ class ChangeTests(RestCase):
             self.node.clock.advance(1)
         self.assertEqual(json.loads(self.successResultOf(waiting).body)["error_code"], OUTCOME_UNKNOWN)
 
+    def test_every_record_of_a_change_is_stored(self):
+        """If this failed, a setting or a deletion would be acknowledged, but stored in part or not at all."""
+        self.assertEqual([self.register("a", kind) for kind in ("int", "long")], [1, 2])
+        self.reply("PUT /config/a", {"compatibility": "NONE"})
+        self.assertEqual(self.json("GET /config/a"), {"compatibilityLevel": "NONE"})
+        self.assertEqual([self.json(f"DELETE /subjects/a{query}") for query in ("", "?permanent=true")], [[1, 2]] * 2)
+        self.assertEqual((self.json("GET /subjects?deleted=true"), self.status("GET /config/a")), ([], 404))
+
+    def test_a_change_is_announced_before_it_is_acknowledged(self):
+        """If this failed, another node would refuse the first record with a new schema."""
+        self.register("a", "int")
+        announced = Deferred()
+        self.patch(self.node.broker.schemas, "announce_write", lambda: announced)
+        waiting = self.send("POST /subjects/b/versions", INT)
+        for _ in range(3):
+            self.node.step_on()
+        self.assertEqual((len(stored(self.node, SCHEMAS_TOPIC)), waiting.called), (2, False))
+        announced.callback(None)
+        self.assertEqual(finish(self.node, waiting).status, 200)
+
+    def test_a_deletion_whose_write_is_in_doubt_is_not_repeated(self):
+        """If this failed, a leader change during the write would delete two versions, or report one as deleted."""
+        self.register("a", "int")
+        self.patch(registry, "CHANGE_S", 0.5)
+        for written in fail(registry.NotLeading("another node leads")), Deferred():
+            with mock.patch.object(replica_of(self.node, SCHEMAS_TOPIC), "append", return_value=written) as appended:
+                found = self.json("DELETE /subjects/a/versions/latest")
+            self.assertEqual((found["error_code"], appended.call_count), (OUTCOME_UNKNOWN, 1))
+
+    def test_an_id_of_several_contexts_is_read_from_a_current_copy(self):
+        """If this failed, a consumer would decode a record with the schema of another context."""
+        self.assertEqual([self.register("a", "int"), self.register(":.x:b", "bytes")], [1, 1])
+        self.write_directly(":.x:c", 1)
+        self.assertEqual(self.reply("GET /schemas/ids/1/schema?subject=c").body, b'"bytes"')
+
 
 class DecodingTests(RestCase):
     def test_a_number_is_not_taken_for_another_topics_record(self):
@@ -189,6 +226,23 @@ class PermissionTests(RestCase):
         self.assertEqual((found, self.registry.texts("order")), ([("avro", "1"), None], {}))
         texts = self.registry.texts("orders")
         self.assertEqual((texts["latest"].text, texts["value 2"].text, "key 1" in texts), ('"int"', '"long"', False))
+
+    def test_a_subject_that_only_contains_the_topics_name_is_foreign(self):
+        """If this failed, a reader of `orders` would see the fields of `secret-orders`."""
+        self.register("secret-orders-value", "int")
+        guid = UUID(self.json("GET /schemas/ids/1")["guid"]).bytes
+        for record in (framed(1, b"\2"), ()), (b"\2", [("__value_schema_id", b"\1" + guid)]):
+            found = [self.registry.decoded(topic, "value", *record) for topic in ("orders", "secret-orders")]
+            self.assertEqual(found, [None, ("avro", "1")])
+        self.assertEqual(self.registry.texts("orders"), {})
+
+    def test_acls_for_the_senders_address_apply(self):
+        """If this failed, the leader would ignore an ACL that denies one address."""
+        self.register("other", "int")
+        self.user = "alice"
+        allow_only(self.node, "write topic a")
+        self.node.submit(AddRules((acl("write topic a", allow=False)._replace(host="127.0.0.7"),)))
+        self.assertEqual(self.status("POST /subjects/a/versions", INT), 403)
 
 
 class TaskProcessTests(SynchronousTestCase):

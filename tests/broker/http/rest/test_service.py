@@ -75,7 +75,14 @@ class SecuredClusterTests(SettingsCase):
     def test_authentication_and_origins(self):
         """If this failed, an unauthenticated client or a page of another site would reach records and schemas."""
         self.assertEqual([self.status_with(http_data="off"), self.status_with(**OWN_LISTENER)], [403, 200])
-        for origin, status in {"http://node:1": 200, "http://node:2": 403, "null": 403, "http://[": 403}.items():
+        for origin, status in {
+            "http://node:1": 200,
+            "http://node:2": 403,
+            "http://node:11": 403,
+            "http://anode:1": 403,
+            "null": 403,
+            "http://[": 403,
+        }.items():
             self.assertEqual(self.status(VERSION, host="node:1", origin=origin), status, origin)
         self.user = None
         self.assertEqual(self.json(VERSION)["error_code"], 40101)
