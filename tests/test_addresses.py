@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.addresses import address_hint, bare_host, is_loopback, text_of
+from nebula.addresses import address_hint, bare_host, is_loopback, plain_if_address, text_of
 from nebula.broker.settings import load_settings, parse_peers
 from nebula.client.core.network import Address, addresses_of
 from nebula.errors.client import InvalidArgument, InvalidRequest
@@ -61,3 +61,13 @@ class AddressTests(SynchronousTestCase):
             self.assertTrue(is_loopback(host), host)
         for host in ("10.0.0.1", "::", "0.0.0.0", "127.0.0.1.example.org", ""):
             self.assertFalse(is_loopback(host), host)
+
+    def test_names_that_resemble_loopback(self) -> None:
+        """If this failed, a remote host would be trusted like this machine."""
+        hosts = "localhost.example", "notlocalhost", "local", "::ffff:192.0.2.1", "fe80::1", "::10"
+        self.assertEqual(list(filter(is_loopback, hosts)), [])
+
+    def test_an_address_has_one_spelling(self) -> None:
+        """If this failed, a deny ACL for an address would not match its other spellings."""
+        texts = "::ffff:192.0.2.1", "2001:DB8:0::1", "*"
+        self.assertEqual(list(map(plain_if_address, texts)), ["192.0.2.1", "2001:db8::1", "*"])

@@ -74,6 +74,13 @@ class OptionTests(TapCase):
             for given, used in (("twistd.pid", ""), ("own.pid", "own.pid")):
                 self.assertEqual(self.options(parent=log | {"pidfile": given}).parent, log | {"pidfile": used})
 
+    def test_the_cloud_role_needs_its_flag(self):
+        """If this failed, a node would use its machine's role unasked, or ignore the flag."""
+        flags = "--tier-keys-file keys", "--tier-role"
+        self.assertEqual(
+            [self.options(f"--tier s3://events/a {flag}").settings.tier_role for flag in flags], [False, True]
+        )
+
 
 class ServiceTests(TapCase):
     """`makeService` with a fake node, and without its changes to the process."""

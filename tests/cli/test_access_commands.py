@@ -92,6 +92,24 @@ class AclTests(FakeClusterCase):
             self.expect(status, f"acl check {arguments}", "no: " if status else "yes: ")
         self.assertEqual(set(self.filters), {AclFilter(kind="topic", name="orders", pattern="match")})
 
+    def test_only_the_type_user_is_normalized(self):
+        """If this failed, an ACL would apply to another principal than the named one."""
+        for name, principal in (("USER:a", "User:a"), ("users", "User:users"), ("Superuser:a", "Superuser:a")):
+            changes = [("add_acls", [READ._replace(principal=principal)])]
+            self.expect(0, f"acl add {name} read topic orders", changes=changes)
+        self.expect(2, "acl add alice read,any topic orders")
+        self.expect(2, "acl add alice read topic orders --deny --host '::1\u200b'")
+        self.expect(2, "acl remove alice read,any --yes")
+
+    def test_check_matches_whole_names_and_the_resource_type(self):
+        """If this failed, `acl check` would call a user authorized whom the cluster refuses."""
+        self.responses["node_configs"] = configs({"super.users": "User:admin"})
+        for arguments in ("adm read topic orders", "admin2 read topic orders", "alice read group orders"):
+            self.expect(10, f"acl check {arguments}")
+        self.acls = [READ._replace(kind="group")]
+        self.expect(0, "acl check alice read group orders")
+        self.expect(10, f"acl check alice read group {schedule_topic('orders')}")
+
 
 class UserTests(FakeClusterCase):
     def setUp(self):
@@ -130,6 +148,12 @@ class UserTests(FakeClusterCase):
         self.responses["remove_user"] = False
         self.expect(1, "user remove alice --yes", changes=removal)
 
+    def test_similar_names_are_other_users(self):
+        """If this failed, a mistyped name would create a user, or be reported as removed."""
+        for name in ("ali", "alice2", "Alice"):
+            self.expect(1, f"user passwd {name} {self.password}")
+            self.expect(1, f"user remove {name} --yes")
+
 
 class QuotaTests(FakeClusterCase):
     def test_set(self):
@@ -152,6 +176,15 @@ class QuotaTests(FakeClusterCase):
         self.expect(0, "quota remove --user alice", changes=[("alter_quota", alice, {"a": None, "b": None})])
         self.expect(2, "quota remove --user alice a c")
         self.expect(2, "quota remove --user bob")
+
+    def test_an_entity_must_match_in_full(self):
+        """If this failed, a quota that stays in force would be reported as removed."""
+        self.responses["quotas"] = [
+            Quota({"user": "alice", "client-id": ""}, {"a": 1}),
+            Quota({"user": "bob"}, {"a": 1}),
+        ]
+        for options in ("--user alice", "--user bob --client a", "--user bob --client ''"):
+            self.expect(2, f"quota remove {options}")
 
 
 class TokenTests(FakeClusterCase):
@@ -193,3 +226,16 @@ class TokenTests(FakeClusterCase):
         self.expect(1, "token revoke unknown")
         self.responses["order"] = in_turn(None, TimedOut())
         self.expect(3, f"token revoke {token}", without=["revoked"], changes=None)
+
+    def test_one_node_without_a_secret(self):
+        """If this failed, a token would be issued for a cluster that is only partly secured."""
+        self.security[2]["authority"] = None
+        self.expect(1, "token create", "different secrets")
+
+    def test_revoke_matches_a_whole_id_among_several(self):
+        """If this failed, a token that stays valid would be reported as revoked."""
+        self.security[1]["tokens"] = [{"id": "abc"}]
+        self.security[2]["tokens"] = [{"id": "abc"}, {"id": "ab"}, {"id": "x"}]
+        self.expect(1, "token revoke a")
+        self.stop_node(3)
+        self.expect(0, "token revoke ab", "left out: the tokens of node 3", changes=[("order", 2, "revoke/ab")])

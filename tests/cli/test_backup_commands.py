@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from nebula import buckets
-from nebula.backup import checking, making, tier_recovery
+from nebula.backup import checking, making, restoring, tier_recovery
 from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import IN_BUCKET, BackupFile, place_at
@@ -19,7 +19,7 @@ from nebula.client import NebulaClient
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.testing import Broker
 from tests.backup.test_tier_references import MemoryStore
-from tests.cli.fake_cluster import CommandCase, respond
+from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
 
 TIER = "quick"
 ALSO_TESTS = ("backup",)
@@ -213,3 +213,38 @@ class RescueTests(NodeCase):
         self.assertEqual(self.values("copy"), ["first"])
         self.client.create_topic("keyed", 1, configs={"cleanup.policy": "compact"})
         self.expect(1, f"{rescue} -t other --to keyed --yes", "except for")
+
+
+class RestoreStepTests(FakeClusterCase):
+    """What the command asks of a `Restorer`, for a bucket with two topics."""
+
+    def setUp(self):
+        super().setUp()
+        self.restorer = mock.Mock(notes=[], missing={}, check_topics=len)
+        self.new_restorer = self.enterContext(mock.patch.object(restoring, "Restorer", return_value=self.restorer))
+        catalog = replace(EMPTY, topics={"a": None, "b": None})
+        self.plan = mock.Mock(catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], notes=[], schemas=None)
+        self.patch(backup, "bucket_at", lambda *_arguments: MemoryStore())
+        self.patch(tier_recovery, "restore_plan", lambda *_arguments: self.plan)
+        self.patch(tier_recovery, "include_deleted_records", lambda *_arguments: None)
+        self.enterContext(mock.patch("nebula.backup.restore_notes.restore_notes", return_value=[]))
+
+    def test_selection_of_topics(self):
+        """If this failed, other topics than the named ones would be restored, or the cluster's defaults with them."""
+        for options, topics in (
+            ("", [("a", "a"), ("b", "b")]),
+            ("-t a", [("a", "a")]),
+            ("-t id=x -t a=y --with-deleted", [("b", "x"), ("a", "y")]),
+        ):
+            self.expect(0, f"backup restore s3://events {options}")
+            for step in (self.restorer.compare_defaults, self.restorer.finish):
+                step.assert_called_with(topics, is_whole=not options)
+            self.assertIs(self.new_restorer.call_args.args[-1], "--with-deleted" in options)
+
+    def test_uploaded_schemas_and_missing_topics(self):
+        """If this failed, a restore would lack the newest schemas, or hide a loss if its topics stay closed."""
+        self.plan.configure_mock(schemas=[], left_out=["the topic c"])
+        self.restorer.use_uploaded_schemas = lambda _schemas, topics: topics[1:]
+        self.expect(1, "backup restore s3://events --keep-closed", "except for the topic c")
+        self.restorer.topics.assert_called_once_with([("b", "b")], mock.ANY)
+        self.restorer.check_cluster.assert_called_once()

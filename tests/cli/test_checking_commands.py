@@ -66,6 +66,15 @@ class DemoTests(CommandCase):
             self.error = error
             self.run_demo(1, phrase)
 
+    def test_a_kept_cluster_has_the_same_verdict(self):
+        """If this failed, `demo --keep` would succeed after it has lost records."""
+        demo.ProcessCluster(settings=None).responses |= dict.fromkeys(("restart", "wait_ready", "bootstrap"))
+        for name in ("Shop", "Counter", "logging", "signal"):
+            self.patch(demo, name, MagicMock())
+        for status, damage in ((0, list), (1, reversed)):
+            self.log, self.damage = [], damage
+            self.expect(status, "demo --any-port --records 100 --keep", "running until Ctrl-C")
+
 
 class StormTests(CommandCase):
     def setUp(self):

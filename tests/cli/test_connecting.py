@@ -4,7 +4,10 @@ import errno
 import os
 from unittest import mock
 
+from click import UsageError
+
 from nebula.cli import cluster, contexts, main
+from nebula.client import OpenTransaction, User
 from nebula.errors.client import (
     AuthenticationFailed,
     AuthenticationRequired,
@@ -14,7 +17,7 @@ from nebula.errors.client import (
     TLSExpected,
 )
 from nebula.model import DiskFull
-from tests.cli.fake_cluster import ADDRESS, BASE_PORT, FakeClusterCase, in_turn
+from tests.cli.fake_cluster import ADDRESS, BASE_PORT, CHANGES, FakeClusterCase, in_turn, partition
 
 TIER = "quick"
 
@@ -62,6 +65,26 @@ class ExitStatusTests(FakeClusterCase):
         self.patch(main, "open_streams", lambda: None)
         self.patch(main, "run", lambda _command, _arguments: 10)
         self.assertEqual(self.assertRaises(SystemExit, main.main).code, 10)
+
+    def test_a_change_without_a_response_is_no_success(self):
+        """If this failed, a script would continue after a change that may not have been made."""
+        self.topics["orders"] = [partition(number, (1,)) for number in range(2)]
+        self.summary["lost"] = [{"name": "orders-0", "empty": True}]
+        self.nodes[3]["drained"] = True
+        self.levels["finalized"] -= 1
+        self.responses |= dict.fromkeys(CHANGES, TimedOut())
+        self.responses |= {"users": [User("a", [])], "group_offsets": {}, "schedules": []}
+        self.responses["open_transactions"] = [OpenTransaction("a", "Ongoing", 7, 0, 0, 0, {})]
+        for command in (
+            "acl add a read topic a", "acl remove a --yes", "user passwd a --generate", "user remove a --yes",
+            "quota set --user a producer_byte_rate=1", "group alter a -c a=1", "group reset a -t orders --to 0 --yes",
+            "group remove-member a b --yes", "txn abort a --yes", "schedule cancel orders a", "topic create orders",
+            "topic alter orders -p 4", "topic alter orders -c segment.ms=1h", "topic trim orders-0 end --yes",
+            "topic move orders n2", "topic recreate orders --yes", "topic resend orders --yes", "members drain n1",
+            "members undrain n3", "members remove n3 --yes", "upgrade --yes",
+        ):  # fmt: skip
+            ran = self.expect(3, command, changes=None)
+            self.assertEqual((ran.out, len(self.client.changes)), ("", 1), command)
 
 
 class ConnectionTests(FakeClusterCase):
@@ -143,3 +166,28 @@ class ConnectionTests(FakeClusterCase):
         ):
             self.expect(status, f"context {command}")
             self.assertEqual(contexts.chosen(), current, command)
+
+    def test_a_failed_write_keeps_the_password(self):
+        """If this failed, a full disk would destroy the only copy of a password."""
+        with mock.patch.object(os, "open", side_effect=OSError(errno.ENOSPC, "no space")):
+            self.assertEqual(self.assertRaises(OSError, contexts.take_next, self.password).errno, errno.ENOSPC)
+        self.assertTrue(contexts.take_next(self.password))
+        self.assertEqual(contexts.passwords(self.password), ["next", "first"])
+
+    def test_the_current_context_is_preferred_among_those_of_a_node(self):
+        """If this failed, a command would run as another user than the chosen one, or send a password elsewhere."""
+        for name in ("admin", "reader"):
+            contexts.save(contexts.Context(name, ("x:10", "x:20")))
+        contexts.choose("reader")
+        found = [contexts.with_node(address) for address in (("x", 20), ("x", 2), ("y", 20))]
+        self.assertEqual(found, ["reader", None, None])
+        self.assertIsNone(contexts.load("../nebula/admin"))
+
+    def test_a_broken_context_is_not_replaced_by_defaults(self):
+        """If this failed, a command would go to another cluster, or run without the user's credentials."""
+        contexts.choose("prod")
+        for text in ("brokers =", "brokers = []", 'brokers = ["x:1", 2]', 'brokers = ["x"]'):
+            self.file("nebula/prod.toml", text)
+            self.assertRaises(UsageError, cluster.usual)
+        os.environ["NEBULA_USER"] = "alice"
+        self.assertRaises(UsageError, cluster.login)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import ssl
 import stat
 from typing import Any
 from unittest import mock
@@ -15,6 +16,7 @@ from nebula.client.core.network import Address
 from nebula.errors import AuthenticationFailed, NoNodeAvailable
 from tests.cli.running import Ran, nebula
 from tests.client.server import Server, certificate
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -39,6 +41,8 @@ class ContextTests(SynchronousTestCase):
         for name in ("NEBULA_BROKERS", "NEBULA_CA", "NEBULA_USER", "NEBULA_PASSWORD_FILE"):
             os.environ.pop(name, None)
         self.folder = os.path.join(folder, "nebula")
+        self.patch(ssl.SSLContext, "load_default_certs", lambda *_arguments: None)  # slow, and not needed
+        self.patch(cluster, "USUAL", [])  # if a context is ignored, the command has no address to try
 
     def serve(self, cluster_id: str = "one") -> tuple[Server, str]:
         """A running node and its address."""
@@ -174,6 +178,7 @@ class ContextTests(SynchronousTestCase):
             log.leader = 2
         self.assertIn("stars", self.good("topic", "list", "-b", one).out)
 
+    @in_tier("gate")
     def test_another_cluster_took_the_address(self) -> None:
         """Broken: `topic delete` is carried out in a cluster that once had a node where the named one was."""
         first, one = self.serve("one")

@@ -231,3 +231,8 @@ class KafkaTests(DoctorCase):
         """If this failed, nodes of the first release would be taken for Kafka."""
         self.reports["levels"] = self.levels | {"finalized": 1, "nodes": {"n1": 1}}
         self.assert_findings(10, {"upgrade": "warn"})
+
+    def test_one_node_of_the_first_release_suffices(self):
+        """If this failed, `doctor` would rely on reports that one node cannot contribute to."""
+        self.reports["levels"] = self.levels | {"finalized": 1, "nodes": {"n1": 2, "n2": 1, "n3": None}}
+        self.assert_findings(10, {"upgrade": "warn"})

@@ -4,10 +4,11 @@ from types import SimpleNamespace
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import GroupInfo, GroupRow, Lag, MemberInfo, OpenTransaction, PendingSchedule, TopicPartition
+from nebula.client.core.groups import GROUP_TOPICS
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.errors.client import GroupNotEmpty, NoSuchTopic, NotAuthorised, TimedOut
 from nebula.records.schedules import schedule_topic
-from tests.cli.fake_cluster import NOW, FakeClusterCase, configs, partition, schedules
+from tests.cli.fake_cluster import NOW, FakeClusterCase, configs, in_turn, partition, respond, schedules
 
 TIER = "quick"
 
@@ -105,6 +106,37 @@ class GroupTests(FakeClusterCase):
                 ran = self.expect(0, command, "Stable")
                 self.assertEqual("no member consumes orders-0" in ran.out + ran.err, is_silent, change)
 
+    def test_every_coordinator_must_list_its_groups(self):
+        """If this failed, a list without the groups of one coordinator would count as complete."""
+        self.topics[GROUP_TOPICS[0]] = [partition()]
+        listing = in_turn([GroupRow("shipping", "Empty", "")], TimedOut())
+        self.patch(ClusterAccess, "all_groups", lambda _access: respond(listing))
+        self.expect(0, "group list", "shipping", without=["missing"])
+        for command in ("group list", "group lag"):
+            self.expect(10, command, "billing", "groups may be missing")
+
+    def test_the_total_lag_has_the_oldest_age(self):
+        """If this failed, a group would seem more current than its worst partition."""
+        self.responses["group_lag"] = [Lag("orders", n, 0, 9, 3, "", "", age) for n, age in enumerate((2, 8, 1))]
+        self.assertEqual(self.columns(0, "group lag", "lag", "seconds"), [(9, 8)])
+
+    def test_control_characters_in_names_are_escaped(self):
+        """If this failed, a client could control an operator's terminal through the names that it chooses."""
+        name = "a\x1bb"
+        member = MemberInfo(name, name, "", None, [FIRST])
+        self.topics["orders"], self.configs["orders"] = [partition()], {"min.insync.replicas": "1"}
+        self.responses |= {
+            "groups": [GroupRow(name, "Stable", "consumer")],
+            "describe_group": GroupInfo(name, "Stable", "consumer", name, [member]),
+            "remove_group_member": member,
+            "open_transactions": [TransactionTests.OPEN._replace(name=name)],
+        }
+        for command in (
+            "txn list", "txn abort {0}", "explain orders-0", "explain {0}", "group list", "group describe {0}",
+            "group remove-member {0} {0}", "group delete {0}", "group reset {0} -t orders --to 0",
+        ):  # fmt: skip
+            self.expect(0, command.format(name), r"a\x1bb", without=["\x1b"])
+
 
 class TransactionTests(FakeClusterCase):
     OPEN = OpenTransaction("bills", "Ongoing", 7, 0, (NOW - 5) * 1000, 60_000, {FIRST: 0, SECOND: -1})
@@ -180,3 +212,13 @@ class ScheduleTests(FakeClusterCase):
             self.expect(status, "schedule reconcile mails", phrase)
         self.responses["schedules"] = [schedules("mails", "paused")]
         self.expect(1, "schedule reconcile mails", "cannot be reconciled yet")
+
+    def test_cancel_spares_similar_escaped_ids(self):
+        """If this failed, other schedules would be cancelled, or one that stays would be reported as cancelled."""
+        self.responses["consume"] = [SimpleNamespace(key=key) for key in (b"\xff", b"\xffa", b"\xffab", b"\xfe")]
+        self.expect(0, r"schedule cancel mails '\xffa' '\xfe'", changes=None)
+        self.assertEqual(
+            {key for method, _topic, key, *_ in self.client.changes if method == "publish"}, {b"\xffa", b"\xfe"}
+        )
+        self.responses["publish"] = TimedOut()
+        self.expect(3, r"schedule cancel mails '\xff'", changes=None)

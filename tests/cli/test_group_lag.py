@@ -109,7 +109,7 @@ class GroupLagTests(SynchronousTestCase):
 class IncompleteListTests(SynchronousTestCase):
     """Commands that need all groups, while a coordinator is unavailable."""
 
-    def setUp(self) -> None:
+    def start_broker(self) -> None:
         self.broker = Broker().__enter__()
         self.addCleanup(self.broker.__exit__, None, None, None)
         self.client = self.broker.client()
@@ -123,6 +123,7 @@ class IncompleteListTests(SynchronousTestCase):
 
         self.patch(GroupCalls, "of_all_coordinators", fail)
 
+    @in_tier("gate")
     def test_listings(self) -> None:
         """Broken: a monitoring script gets status 0, and concludes that no group lags."""
 
@@ -132,6 +133,7 @@ class IncompleteListTests(SynchronousTestCase):
             listed = [row["group"] for row in json.loads(result.stdout)]
             return result.return_value, "groups may be missing" in result.stderr, listed
 
+        self.start_broker()
         self.assertEqual([run("list"), run("lag")], [(0, False, ["g"])] * 2)
         self.lose_a_coordinator()
         self.assertEqual([run("list"), run("lag")], [(10, True, ["g"])] * 2)
@@ -156,6 +158,7 @@ class IncompleteListTests(SynchronousTestCase):
     def test_recreated_partitions(self) -> None:
         """Broken: `topic recreate` succeeds, and a group that it could not list skips the partition's new records."""
         said: list[str] = []
+        self.start_broker()
         self.patch(topics.click, "echo", lambda text, err: said.append(text))
         self.assertTrue(topics._rewind_all(self.client, "other", [0]))
         self.lose_a_coordinator()

@@ -56,6 +56,13 @@ class ReportedIsrTests(SynchronousTestCase):
             self.assertEqual(self.out_of_sync(Reports(row)), [], row)
         self.assertEqual(self.out_of_sync(Reports({"in_sync": ["n1"]}, level=1)), [])
 
+    def test_a_report_only_removes_replicas_of_its_partition(self):
+        """If this failed, a replica outside the ISR would be shown as in sync."""
+        self.patch(health, "RECHECK_S", 0.0)
+        orders = ORDERS._replace(partitions=[PARTITION._replace(in_step=[1, 3]), PARTITION._replace(partition=1)])
+        (topic,) = health.with_reported_isr(Reports(*[{"in_sync": ["n1", "n2"]}] * 2), [orders], NAMES)
+        self.assertEqual(list(map(health.out_of_sync, topic.partitions)), [[2, 3], []])
+
 
 class LaggingCluster(Reports):
     """A client of a cluster whose metadata has full ISRs, while n3 lags in `orders` and `bills` is being moved."""

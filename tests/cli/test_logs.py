@@ -24,6 +24,7 @@ from nebula.storage.layout import LogLayout, NodeLayout, name_file
 from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.support.simulator.host import ManualHost
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -208,6 +209,7 @@ class JournalTests(SynchronousTestCase):
             self.assertEqual([record.text() for record in new.client().consume("t", until_end=True)], list("01234"))
         self.assertIn("journal is not empty", ran.err)
 
+    @in_tier("gate")
     def test_rescue_of_an_absent_topic(self) -> None:
         """If this failed, a rescue would succeed without a mistyped topic, and the user might discard its only copy."""
         self.lose_the_tail()

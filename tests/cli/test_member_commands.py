@@ -69,6 +69,12 @@ class RemovalTests(FakeClusterCase):
         self.topics, self.responses["moving"] = {"orders": [partition(0, (1,))]}, {TP: Moving([3], [3], [1])}
         self.expect(1, "members remove n3 --yes", "still has replicas")
 
+    def test_a_node_is_selected_by_its_whole_name(self):
+        """If this failed, a node with a similar name would be removed."""
+        self.nodes[1]["node"], self.nodes[2]["node"] = "n3.w2", "n"
+        for name in ("n3", "3"):
+            self.expect(0, f"members remove {name} --yes", changes=[("remove_node", 3)])
+
 
 class DrainTests(FakeClusterCase):
     MARK, MOVE = ("order", 1, "drain", "n3"), ("move_replicas", {TP: [1, 2]})
@@ -127,6 +133,30 @@ class DrainTests(FakeClusterCase):
         self.reports["cluster"] = {1: TimedOut(), 2: NotAuthorised(), 3: TimedOut()}.get
         self.expect(1, "members undrain 3", "NotAuthorised")
         self.expect(0, "members", "left out: the nodes' names")
+
+    def test_drain_waits_for_the_last_of_several_moves(self):
+        """If this failed, a node would be called empty while one of its replicas is still being copied."""
+        own, other = Moving([1], [], [2, 3]), Moving([1], [], [2])
+        moves = [{}, {}, {"a": own, "b": own}, {"a": other, "b": own}, {"b": own}, {"a": other}]
+        self.responses["moving"] = lambda: moves.pop(0)
+        self.expect(0, "members drain n3", "moving 2 partitions", changes=None)
+        self.assertEqual(moves, [])
+
+    def test_replicas_move_to_another_rack_or_machine(self):
+        """If this failed, one failure could take all replicas of a partition after a drain."""
+        self.add_node(4)
+        changes = [self.MARK, ("move_replicas", {TP: [1, 4]})]
+        self.nodes[2]["node"] = "n1.w2"
+        self.expect(0, "members drain n3", changes=changes)
+        for number, rack in enumerate("aabb", 1):
+            self.add_node(number, rack=rack)
+        self.expect(0, "members drain n3", changes=changes)
+
+    def test_without_a_report_the_metadata_says_which_nodes_run(self):
+        """If this failed, replicas would move to a node that is down."""
+        self.reports["cluster"] = NotAuthorised()
+        self.stop_node(2)
+        self.expect(1, "members drain 3", "cannot move")
 
 
 class BalanceTests(FakeClusterCase):
@@ -200,6 +230,18 @@ class BalanceTests(FakeClusterCase):
         """If this failed, two replicas would stay on worker nodes of one machine."""
         self.topics["orders"], self.nodes[2]["node"] = [partition(0, (1, 2))], "n1.w2"
         self.expect(0, "members spread", "1 partition would be spread")
+
+    def test_a_refused_move_is_no_success(self):
+        """If this failed, the cluster would be called balanced although nothing has moved."""
+        self.responses["move_replicas"] = NotAuthorised()
+        self.expect(1, "members balance --yes", without=["is balanced"], changes=None)
+
+    def test_a_rerun_waits_for_earlier_moves_and_reorders_all_partitions(self):
+        """If this failed, the cluster would be called balanced while moves are in progress or were left out."""
+        states = [{"a", "b"}, {"b"}, set()]
+        self.responses["moving"] = lambda: states.pop(0)
+        run_paced(self.client, {number: [2, 1] for number in range(201)}, {}, Pacer(1, None))
+        self.assertEqual((states, len(self.targets())), ([], 201))
 
 
 class UpgradeTests(FakeClusterCase):

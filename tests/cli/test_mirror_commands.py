@@ -156,6 +156,12 @@ class VerificationTests(MirrorCase):
             self.assertEqual(request, {"name": "old", "accept": accept, "records": records})
         self.assertEqual(len(jobs), 3)
 
+    def test_running_adds_to_the_accepted_obstacles(self):
+        """If this failed, --running and --accept would cancel each other."""
+        self.results()
+        self.expect(0, "mirror verify old --running --accept losses")
+        self.assertIn('["losses", "lag",', self.paths[-1])
+
 
 class PromotionTests(MirrorCase):
     def test_the_request_is_repeated_until_the_promotion(self):
@@ -242,6 +248,21 @@ class FenceTests(MirrorCase):
         self.effects = {"promote": KeyboardInterrupt(), "promote withdraw": PROMOTED}
         self.assertEqual(self.steps_of(130, "promote old --fence", "already"), "fence, promote, promote withdraw")
 
+    def test_no_fence_without_the_option(self):
+        """If this failed, a promotion would close a source that is still in use."""
+        self.mirror["obstacles"] = [NOT_FENCED]
+        self.assertEqual(self.steps_of(0, "promote old"), "promote, promote again")
+
+    def test_a_topic_that_replaces_another_is_fenced(self):
+        """If this failed, producers could write to a new topic at the source after the promotion."""
+        self.effects["promote"] = {"partitions": [row("new")]}
+        self.assertEqual(self.steps_of(0, "promote old --fence", "fenced 2"), "fence, promote, fence, promote again")
+
+    def test_a_concurrent_promotion_is_no_proof_of_a_fence(self):
+        """If this failed, --fence would succeed although the source was never fenced."""
+        self.effects["fence"] = lambda: self.mirror.update(PROMOTED) or REFUSAL
+        self.assertEqual(self.steps_of(1, "promote old --fence", "cannot be fenced"), "fence")
+
 
 class DeletionTests(MirrorCase):
     def test_delete_needs_yes(self):
@@ -260,6 +281,17 @@ class DeletionTests(MirrorCase):
         self.assertEqual(self.steps_of(0, "promote old"), "promote, promote again")
         self.effects["reserve IDs"] = TimedOut()
         self.assertEqual(self.steps_of(0, "promote old --now", "given out again"), "promote now, reserve IDs")
+
+    def test_a_mirror_is_selected_by_its_whole_name(self):
+        """If this failed, the state of another mirror would decide about a deletion or a promotion."""
+        for name in ("ol", "older"):
+            self.expect(1, f"mirror delete {name} --yes", "there is no mirror")
+
+    def test_a_refused_order_is_no_success(self):
+        """If this failed, topics that stay closed would be reported as open to producers."""
+        self.effects = {"delete": REFUSAL, "promote now": REFUSAL}
+        for command in ("delete old --yes", "promote old --now"):
+            self.steps_of(1, command, without=["open to producers"])
 
 
 class ScheduleTests(MirrorCase):
@@ -312,3 +344,18 @@ class ScheduleTests(MirrorCase):
         self.steps_of(0, "promote old", without=["paused"])
         self.responses["topic_configs"] = TimedOut()
         self.steps_of(0, "promote old", "not verified: whether schedules")
+
+    def test_a_failure_of_any_topic_fails(self):
+        """If this failed, the result of one topic would hide the lost schedules of another."""
+        self.mirror["partitions"] += [row("orders2"), row(schedule_topic("orders2"))]
+        for failed in self.configs:
+            for name, values in self.configs.items():
+                values[PROMOTION] = json.dumps({"failures": ["one is lost"] * (name == failed), "notes": []})
+            for command in ("promote old", "delete old --yes"):
+                self.steps_of(1, command, "one is lost")
+
+    def test_an_earlier_promotion_does_not_count_for_a_mirrored_topic(self):
+        """If this failed, an outdated result would fail the command."""
+        self.mirror.update(PROMOTED)
+        self.configs[SCHEDULES] |= {PROMOTION: UNFINISHED, "nebula.mirror": "other/1"}
+        self.steps_of(0, "promote old")

@@ -23,6 +23,7 @@ from nebula.testing import Broker
 from tests.cli.running import nebula
 from tests.support import ROOT
 from tests.support.simulator.broker import ManualBroker
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -104,6 +105,7 @@ class SettingTests(SynchronousTestCase):
 
 
 class CommandTests(SynchronousTestCase):
+    @in_tier("gate")
     def test_kafkas_flags_and_headings(self) -> None:
         """If this failed, a command typed as for Kafka's tools would be refused,
         or a renamed heading would have changed a JSON key."""

@@ -3,7 +3,9 @@
 import json
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
+from unittest.mock import Mock
 
+from nebula.cli import bench, record_lines, records
 from nebula.client import Message, TopicPartition
 from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, partition, respond
@@ -82,6 +84,29 @@ class ProduceTests(FakeClusterCase):
         self.responses["publish_later"] = finished(NotAuthorised())
         for command in ("publish orders -n 2", "latency orders -r 10 -t 0.1"):
             self.assertEqual(self.expect(1, f"bench {command}", "NotAuthorised", changes=None).out, "")
+
+    def test_counts_and_partitions_span_batches(self):
+        """If this failed, a long file would get too few partitions, or a wrong count of stored records."""
+        self.patch(record_lines, "BATCH", 2)
+        self.responses["offsets"] = {0: (0, 0)}
+        lines = "".join(json.dumps({"value": "v", "partition": n}) + "\n" for n in (2, 0, 1, 3))
+        self.expect(1, "produce new -J", "line 5", "4 records were", stdin=lines + "{", changes=None)
+        self.assertEqual([change[2] for change in self.client.changes if change[0] == "add_partitions"], [3, 4])
+
+    def test_options_and_invalid_rows_of_a_table(self):
+        """If this failed, an empty cell would delete its key unasked, or a partial import would succeed."""
+        values = []
+        self.responses["publish_later"] = lambda _topic, _key, value, **_more: values.append(value) or finished(STORED)
+        for option in ("", "-Z", "--whole-rows"):
+            self.expect(1, f"produce orders --csv {option}", "line 3", "1 record was", stdin="key,value\nk,\nshort\n")
+        self.assertEqual(values, [b"", None, b'{"key": "k", "value": ""}'])
+
+    def test_a_benchmark_notices_an_early_failure(self):
+        """If this failed, refused records would count towards the throughput."""
+        for in_flight in (1, 9):
+            self.patch(bench, "IN_FLIGHT", in_flight)
+            self.responses["publish_later"] = in_turn(finished(NotAuthorised()), finished(STORED))
+            self.expect(1, "bench publish orders -n 2", changes=None)
 
 
 class FakeRecords(AbstractContextManager):
@@ -180,3 +205,17 @@ class ConsumeTests(FakeClusterCase):
         self.expect(0, "bench consume orders -n 3 -o json", '"records": 3')
         self.records.clear()
         self.expect(1, "bench consume orders", "has no records")
+
+    def test_nothing_is_committed_if_the_output_fails(self):
+        """If this failed, a group would skip records that were only buffered."""
+        self.patch(records, "sys", Mock(**{"stdout.buffer.flush.side_effect": OSError("no space")}))
+        self.expect(1, "consume orders -g a -n 1", "no space")
+
+    def test_a_refused_commit_fails(self):
+        """If this failed, records that will be delivered again would count as consumed."""
+        consume = self.responses["consume"] = Mock(side_effect=self.consume)
+        self.patch(FakeRecords, "commit", Mock(side_effect=NotAuthorised()))
+        ran = self.expect(1, "consume orders -g a --protocol share --from-beginning --max-messages 1")
+        self.assertEqual(
+            (ran.out, consume.call_args.kwargs), ("v0\n", {"until": None, "group": "a", "protocol": "share"})
+        )

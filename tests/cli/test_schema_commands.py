@@ -92,3 +92,16 @@ class SchemaCommandTests(CommandCase):
         self.assertEqual(self.sent(1, "list a", [{}, {}]), ["GET https://127.0.0.1:12550/subjects/a/versions"])
         self.assertEqual(self.requests[0].get_header("Authorization"), "Basic " + b64encode(b"alice:sesame").decode())
         self.sent(2, "list --registry registry", [])
+
+    def test_a_timeout_or_a_refusal_does_not_go_to_the_next_node(self):
+        """If this failed, a deletion could be carried out twice, or its refusal be hidden."""
+        self.address += ",127.0.0.1:11551"
+        self.assertEqual(len(self.sent(1, "delete a", [URLError(TimeoutError()), [1]])), 1)
+        self.status = 403
+        self.assertEqual(len(self.sent(1, "compatibility none", [{}, {}])), 1)
+
+    def test_no_proxy_is_used(self):
+        """If this failed, a proxy from the environment would get the user's password."""
+        os.environ.update(http_proxy="http://127.0.0.1:11599", no_proxy="")
+        self.sent(0, "list", [[]])
+        self.assertFalse(self.requests[0].has_proxy())

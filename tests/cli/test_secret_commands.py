@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 from nebula import client
 from nebula.broker.trust.secret import Secret, admin_password
@@ -145,6 +146,42 @@ class RotationTests(FakeClusterCase):
         self.reports["security"] = in_turn({"certificate": "PEM\n"}, {"certificate": ""}, None)
         self.assertEqual([self.expect(status, "secret certificate").out for status in (0, 1, 1)], ["PEM\n", "", ""])
 
+    def test_the_report_of_any_one_node_counts(self):
+        """If this failed, a rotation would end early, reuse a number, or lock the administrator out."""
+
+        def report(node):
+            if self.ordered:
+                return security(self.ordered[0], waits={"n4": ""} if node == 2 else {})
+            return security(OLD, number=6 if node == 2 else 4, first_login=node == 2)
+
+        self.reports["security"] = report
+        self.rotate(1, "waiting for n4")
+        self.assertEqual(self.ordered[0].number, 7)
+        self.assertIn(admin_password(self.ordered[0]), self.password.read_text())
+
+    def test_a_rerun_of_an_expulsion_keeps_the_secret_and_both_passwords(self):
+        """If this failed, a rerun would start a second rotation, or discard a password that some nodes require."""
+        self.after_order = lambda _node: security(OLD, accepts=[self.ordered[0].name])
+        self.expect(1, "members remove n1 --expel --yes", changes=None)
+        contexts.take_next(str(self.password))
+        self.expect(1, "members remove n1 --expel --yes", changes=None)
+        self.assertEqual(self.ordered[0].name, self.ordered[1].name)
+        self.assertEqual(self.password.read_text().split(), [admin_password(self.ordered[0]), admin_password(OLD)])
+
+    def test_both_passwords_stay_until_one_has_worked(self):
+        """If this failed, the context would keep only a password that is no longer valid."""
+        self.responses["cluster_id"] = in_turn(None, None, TimedOut())
+        self.rotate(3)
+        self.assertEqual((len(self.password.read_text().split()), len(self.saved_secrets())), (2, 1))
+
+    def test_the_secret_is_saved_before_it_is_sent(self):
+        """If this failed, a lost response would leave the administrator without the new password."""
+        self.responses["order"] = TimedOut()
+        self.rotate(3)
+        sent = self.client.changes[0][3]
+        self.assertEqual(self.saved_secrets(), [sent])
+        self.assertIn(admin_password(Secret(sent.encode())), self.password.read_text())
+
 
 class LoginTests(CommandCase):
     def log_in(self, status, response, *phrases, options="", **checks):
@@ -168,3 +205,22 @@ class LoginTests(CommandCase):
         self.assertEqual(contexts.passwords(context.password_file)[0], admin_password(OLD))
         self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["replaced"])
         self.log_in(0, "id", f"replaced the context for {ADDRESS}", options="--context prod -b 127.0.0.1:11551")
+
+    def test_a_refused_certificate_with_and_without_another_ca(self):
+        """If this failed, a login would be saved for nodes that the given CA has not signed."""
+        self.log_in(1, CertificateRefused(), "not derived from this secret")
+        os.environ["NEBULA_CA"] = str(self.folder / "absent")
+        self.log_in(2, "id", "NEBULA_CA=")
+        self.patch(login, "trusted", object)
+        self.log_in(1, CertificateRefused(), "nothing was saved", without=["not derived"])
+        self.assertEqual(contexts.names(), [])
+
+    def test_a_byte_order_mark_is_dropped_only_if_the_cluster_has_none(self):
+        """If this failed, the saved password would belong to another secret than the cluster's."""
+        path = self.file("secret", "\ufeff" + OLD.reveal())
+        for first, is_dropped in (("id", True), (AuthenticationFailed(), True), (CertificateRefused(), False)):
+            self.patch(client, "NebulaClient", Mock(return_value=FakeClient({"cluster_id": in_turn(first, "id")})))
+            self.expect(0, f"login {path}")
+            self.assertEqual(
+                admin_password(OLD) in contexts.passwords(contexts.load("admin").password_file), is_dropped
+            )

@@ -55,3 +55,16 @@ class SecurityDoctorTests(SynchronousTestCase):
             said = how_secured(told)
             self.assertEqual(said[0], status, said)
             self.assertIn(todo or "", said[4] or "", said)
+
+    def test_one_weak_node_decides_in_any_position(self) -> None:
+        """If this failed, a cluster would be called safe although one node is open."""
+        secured = node(3, guarded=True)
+        for others, weak in (
+            (node(0), node(0, reached_at="192.0.2.1")),
+            (secured, node(0, guarded=True)),
+            (secured, node(2, guarded=True)),
+            (secured, node(3)),
+            (secured, secured | {"accepts": ["old"]}),
+        ):
+            for name in "abc":
+                self.assertEqual(how_secured(dict.fromkeys("abc", others) | {name: weak}).status, "warn", weak)

@@ -68,3 +68,10 @@ class ConfigurationTests(CommandCase):
         """If this failed, a unit would lose or gain a directive."""
         for options in ("--id 'n1\n' --user nebula", "--id n1 --user 'nebula\\'"):
             self.assertEqual(self.expect(2, f"generate systemd {options}").out, "")
+
+    def test_a_unit_confines_the_node_and_quotes_its_arguments(self):
+        """If this failed, systemd would expand an argument, expose the data, or report readiness too early."""
+        lines = "Type=notify", "UMask=0077", "StateDirectoryMode=0700", "ReadWritePaths=/var/lib/nebula/n1\n"
+        self.expect(0, """generate systemd --id n1 --user nebula --rack '$a %b"'""", r'"$$a %%b\""', *lines)
+        self.expect(0, "generate systemd --id n1 --user nebula --data-dir /srv/var/lib/a", without=["StateDirectory"])
+        self.expect(2, "generate systemd --id n1 --user nebula --rack 'a\nb'")

@@ -12,7 +12,7 @@ from nebula.cli.sql_topics import INFINITY, TopicStream
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables.writing import TableWriter
 from nebula.testing import Broker
-from tests.cli.fake_cluster import CommandCase, FakeClusterCase, respond
+from tests.cli.fake_cluster import CommandCase, FakeClusterCase, in_turn, respond
 
 TIER = "quick"
 ALSO_TESTS = ("tables",)
@@ -83,6 +83,13 @@ class OutputTests(FakeClusterCase):
         self.topics = {"orders": [], "Orders": []}
         self.expect(1, "sql 'from ORDERS'", "differ only by case")
         self.expect(1, "sql 'from ordres'", 'Did you mean "orders"')
+
+    def test_a_mismatch_after_printed_rows_fails(self):
+        """If this failed, a repeated query would print its first rows twice."""
+        self.patch(sql, "ROWS", 1)
+        encoded = in_turn(b"1\n", b"2\n", RecordSchemaMismatch(), b"again\n")
+        self.patch(TableWriter, "write", lambda _writer, _table: respond(encoded))
+        self.assertEqual(self.expect(1, "sql 'select 0; from range(3)' -o json").out, "[1,2")
 
 
 class TopicTests(CommandCase):

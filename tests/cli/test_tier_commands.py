@@ -86,6 +86,25 @@ class AdoptionTests(CheckCase):
             self.reports["tier/check"] = response
             self.expect(1, "tier adopt --accept-missing", phrase)
 
+    def test_the_findings_of_every_node_count(self):
+        """If this failed, objects that only a later node misses would not be noticed."""
+        for node in (2, 3):
+            for command, status, finding in (
+                ("check", 10, {"problems": ["an object is lost"]}),
+                ("check", 10, {"tiered": 4}),
+                ("adopt", 1, {"missing": ["orders-0"]}),
+                ("adopt", 1, {"unread": 1}),
+                ("adopt --accept-missing", 1, {"url": ""}),
+            ):
+                self.reports["tier/check"] = (dict.fromkeys(self.nodes, checked()) | {node: checked(**finding)}).get
+                self.expect(status, f"tier {command}")
+
+    def test_a_node_without_partitions_must_be_checked_too(self):
+        """If this failed, a bucket would be adopted that one node may not have."""
+        self.reports["tier/check"] = checked(tiered=2)
+        self.stop_node(3)
+        self.expect(1, "tier adopt", "n3 was not checked")
+
 
 class LostObjectTests(FakeClusterCase):
     def setUp(self):
@@ -129,6 +148,11 @@ class GraceTests(FakeClusterCase):
         self.expect(2, "tier grace soon --yes")
         self.levels["finalized"] = TIER_GRACE - 1
         self.expect(1, "tier grace 3h", "level is too low")
+
+    def test_the_default_period_is_protected_too(self):
+        """If this failed, the first change of the period could delete objects without --yes."""
+        self.patch(ClusterAccess, "defaults", lambda _access: {})
+        self.expect(0, "tier grace 23h", "would remove")
 
 
 def kept(*topics, listed=1, tiered=3):
@@ -176,3 +200,18 @@ class PurgeTests(FakeClusterCase):
         for response, phrase in ((None, "no node of Nebula"), (in_turn(TimedOut(), NotAuthorised()), "NotAuthorised")):
             self.reports["tier/kept"] = response
             self.expect(1, "tier purge", phrase)
+
+    def test_each_leader_purges_only_the_named_topic(self):
+        """If this failed, objects of a similar or nameless topic would be deleted, or those of a partition stay."""
+        others = ("orders2", "b2"), ("order", "c3"), (None, "d4")
+        self.reports["tier/kept"] = lambda _node: kept(
+            *others, *([] if self.client.changes else [("orders", "a1"), ("orders", "a2")])
+        )
+        self.expect(0, "tier purge orders --yes", changes=None)
+        orders = [("order", node, "tier-purge", topic_id) for node in self.nodes for topic_id in ("a1", "a2")]
+        self.assertEqual(sorted(self.client.changes), orders)
+
+    def test_a_leader_that_stops_reporting_after_the_order(self):
+        """If this failed, objects would count as removed because their leader is silent."""
+        self.second_node_reports(self.BOTH, TimedOut())
+        self.expect(1, "tier purge orders --yes --timeout 1", "have not reported", changes=[self.ORDER])

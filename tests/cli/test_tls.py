@@ -11,6 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import contexts
 from tests.cli.running import nebula
 from tests.client.server import Server, certificate
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -26,6 +27,7 @@ class TLSTests(SynchronousTestCase):
         tls.load_cert_chain(self.file)
         self.server = Server(tls)
         self.addCleanup(self.server.close)
+        self.patch(ssl.SSLContext, "load_default_certs", lambda *_arguments: None)  # slow, and not needed
 
     def trusting(self, name: str) -> tuple[int, str, str]:
         """`nebula topic list` with this NEBULA_CA."""
@@ -64,6 +66,7 @@ class TLSTests(SynchronousTestCase):
             self.assertEqual((code, out), (2, ""))
             self.assertIn(f"NEBULA_CA={name}", err)
 
+    @in_tier("gate")
     def test_a_login_with_another_secret(self) -> None:
         """If this failed, `nebula login` would report success, and replace credentials that work."""
         secret = os.path.join(os.path.dirname(self.file), "secret")

@@ -87,6 +87,12 @@ class DeletionTests(TopicCase):
         for arguments in ("orders 0 31", "orders 2 0", "empty 0 1"):
             self.expect(1, f"topic trim {arguments} --yes")
 
+    def test_trim_of_a_topic_whose_name_ends_in_a_number(self):
+        """If this failed, the records of another topic would be deleted."""
+        self.topics["orders-1"] = [partition()]
+        for position in ("orders-1 0", "orders-1-0"):
+            self.expect(0, f"topic trim {position} 12 --yes", changes=[("delete_records", "orders-1", 0, 12)])
+
 
 class ConfigurationTests(TopicCase):
     def test_create_passes_its_options(self):
@@ -119,6 +125,21 @@ class ConfigurationTests(TopicCase):
         self.responses["topic_configs"] = configs({"a": "1"}, default=True) | configs({"b": "2"})
         self.assertEqual(self.columns(0, "topic describe orders -c", "config", "set_here"), [("b", True), ("a", False)])
         self.expect(0, "topic describe orders", "overridden for this topic: b=2\n")
+
+    def test_a_warning_names_the_change_that_undoes_it(self):
+        """If this failed, a change to or from a default would delete records without a usable warning."""
+        default = configs({"cleanup.policy": "delete", "retention.ms": "9000"}, default=True)
+        self.responses["topic_configs"] = in_turn(default | configs({"retention.ms": "-1"}), default)
+        self.expect(0, "topic alter orders --unset retention.ms", "orders -c retention.ms=-1", changes=None)
+        self.expect(0, "topic alter orders -c retention.ms=7", "older than 7 ms", "--unset retention.ms", changes=None)
+        self.expect(0, "topic alter orders -c retention.ms=-1", without=["warning"], changes=None)
+
+    def test_kafkas_spellings(self):
+        """If this failed, the options and headings that users know from Kafka would be missing."""
+        command = f"topic create orders --replication-factor 2 --bootstrap-server {self.address}"
+        self.expect(0, command, changes=[("create_topic", "orders", -1, 2, {})])
+        self.expect(0, "topic describe orders", " ISR ")
+        self.expect(0, "topic list", "UNDER-REPLICATED")
 
 
 class DescriptionTests(TopicCase):
@@ -186,6 +207,11 @@ class MoveTests(TopicCase):
         self.expect(0, "topic move orders --cancel", changes=[("move_replicas", {FIRST: None, SECOND: None})])
         self.expect(0, "topic move orders-0 --cancel", changes=[("move_replicas", {FIRST: None})])
 
+    def test_cancel_spares_topics_with_similar_names(self):
+        """If this failed, the moves of other topics would be cancelled."""
+        self.responses["moving"] = dict.fromkeys(TopicPartition(name, 0) for name in ("order", "orders-eu"))
+        self.expect(0, "topic move orders --cancel", "0 partitions")
+
 
 class RecreationTests(TopicCase):
     ORDER = ("order", 1, "recreate", "orders-1")
@@ -216,6 +242,18 @@ class RecreationTests(TopicCase):
         name = GROUP_TOPICS[0]
         self.topics[name], self.summary["lost"] = [partition()], [{"name": f"{name}-0", "empty": True}]
         self.expect(0, f"topic recreate {name} --yes", changes=[("order", 1, "recreate", f"{name}-0")])
+
+    def test_several_lost_partitions(self):
+        """If this failed, a partition would be emptied unasked, or a group would skip the new records of one."""
+        self.topics["orders"].append(partition(2))
+        self.summary["lost"] = [{"name": name, "empty": True} for name in ("orders-0", "orders-1", "old-orders-2")]
+        first = ("order", 1, "recreate", "orders-0")
+        self.expect(0, "topic recreate orders-0 --yes", changes=[first])
+        self.responses |= {"groups": [GroupRow("a", "Empty", "")], "group_offsets": {FIRST: 9, SECOND: 1}}
+        reset = ("reset_group", "a", "orders", "earliest", [0, 1])
+        self.expect(0, "topic recreate orders --yes", changes=[first, self.ORDER, reset])
+        self.responses["group_offsets"] = NotAuthorised()
+        self.expect(1, "topic recreate orders --yes", "was not reset", changes=[first, self.ORDER])
 
 
 class ResendTests(TopicCase):

@@ -48,6 +48,7 @@ class BenchTests(SynchronousTestCase):
 
 
 class TopicAlterTests(SynchronousTestCase):
+    @in_tier("gate")
     def test_a_change_that_deletes_records_prints_a_warning(self):
         """Broken: a mistyped retention deletes all records, and the command only says "changed"."""
         broker = self.enterContext(Broker())

@@ -103,6 +103,7 @@ class TransactionTests(Live):
 
         self.assertEqual(await deferToThread(committed), b"w")
 
+    @in_tier("gate")
     async def test_names_with_control_characters(self) -> None:
         """If this failed, a client could send escape sequences and false lines to an operator's terminal."""
         hostile = "a\x1b]0;b\x07\rc"

@@ -49,6 +49,7 @@ class ReplacementTests(SynchronousTestCase):
         self.assertEqual(murmur2_in_python(key, SEED), murmurhash2(key, SEED))
         self.assertEqual(murmur2(key, SEED), murmurhash2(key, SEED))
 
+    @in_tier("gate")
     @settings(max_examples=150)
     @given(st.sampled_from(["", "(?i)"]), EXPRESSIONS)
     def test_patterns(self, flags: str, expression: str) -> None:
@@ -73,6 +74,13 @@ class ReplacementTests(SynchronousTestCase):
             self.assertEqual(compile_pattern("(a*)*b")(["a" * 249, "aab"]), ["aab"])
             for pattern in ("(", "(?=a)a", r"(a)\1", "[[:none:]]", r"a\Z", ".*a.{20}", "((){999}){999}", "(" * 2000):
                 self.assertIn("google-re2", str(self.assertRaises(GroupError, compile_pattern, pattern)))
+
+    def test_each_operator(self) -> None:
+        """If this failed, an operator would select other topics on a node without RE2."""
+        repeats = [f"a(?:b|a){count}" for count in ("*", "+", "?", "*?", "{2}", "{0,2}", "{2,}")]
+        for pattern in (*repeats, "", "a(b|)", "(?i)ab", "[^a].", r"\d\w", r"\.[a-b]", "^a$", "a^a", "a$a"):
+            expected = list(filter(re2.compile(pattern).fullmatch, NAMES))
+            self.assertEqual(list(filter(full_matcher(pattern), NAMES)), expected, pattern)
 
 
 class InstallHintTests(SynchronousTestCase):

@@ -63,6 +63,7 @@ class OtherSystemsTests(ImitationTestCase):
 class ExternalBrokerTests(SynchronousTestCase):
     """A running broker in the place of the test broker."""
 
+    @in_tier("gate")
     def test_clean_up(self) -> None:
         """Broken: tests see each other's records, or a broker that holds somebody's data loses topics."""
         with Broker() as broker:

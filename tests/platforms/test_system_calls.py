@@ -1,5 +1,6 @@
 """The functions of `nebula.platforms`, in this process."""
 
+import errno
 import os
 import resource
 import socket
@@ -79,6 +80,17 @@ class FileTests(SynchronousTestCase):
             self.patch(platforms, "LINUX", is_linux)
             with platforms.short_path(str(path)) as alias:
                 self.assertEqual((len(alias) <= platforms.MAX_SOCKET_PATH, path.samefile(alias)), (True, True))
+
+    def test_a_lock_on_windows(self):
+        """If this failed, two backups on Windows would write to one file."""
+        fd, windows = self.open(self.path), Mock()
+        self.patch(platforms, "POSIX", False)
+        self.patch(platforms, "_optional", {"msvcrt": windows}.get)
+        platforms.try_lock(fd)
+        self.assertEqual(os.read(fd, 1), b"a")
+        for number, expected in ((errno.EACCES, errno.EAGAIN), (0, errno.EAGAIN), (errno.EIO, errno.EIO)):
+            windows.locking.side_effect = OSError(number, "")
+            self.assertEqual(self.assertRaises(OSError, platforms.try_lock, fd).errno, expected)
 
 
 class SystemTests(SynchronousTestCase):

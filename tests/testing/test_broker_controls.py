@@ -4,13 +4,15 @@ import logging
 import os
 from datetime import timedelta
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.errors.client import ClientClosed, ClientError
-from nebula.model import StartRefused
-from nebula.testing import Broker, clock, record_ages, threaded
+from nebula.model import StartRefused, TopicPartition
+from nebula.records.schedules import schedule_topic
+from nebula.testing import Broker, clock, embedded, record_ages, threaded
 from nebula.testing.consumed import NotConsumed
 from nebula.testing.faults import injector, runs
 from nebula.testing.faults.kinds import FaultNotInjected
@@ -112,6 +114,9 @@ class BrokerTests(SynchronousTestCase):
             next(records)
             self.assertRaises(ClientError, records.commit)
             broker.wait_until_consumed("g", timeout=0)
+            client.create_topic("u", 1)
+            client.publish("u", None, "a")
+            self.assertRaises(NotConsumed, broker.wait_until_consumed, "g", "u", timeout=0)
             members = client.describe_group("g").members
             application.before_restart(application)
             self.assertNotEqual(client.describe_group("g").members, members)
@@ -140,7 +145,8 @@ class BrokerTests(SynchronousTestCase):
 
         second = FaultRun(parse_faults('fail_publish("t"); refuse(600, "t"); fail_publish("t")'))
         second.begin()
-        client.create_topic("added", 1)
+        for name in ("added", "_schemas"):
+            client.create_topic(name, 1)
         client.reset_group("added", "t", "earliest")
         added = broker.start_application(["program"])
         self.assertRaises(ClientError, client.publish, "t", None, "a")
@@ -149,6 +155,7 @@ class BrokerTests(SynchronousTestCase):
         broker.fail_publish("t")
         second.end()
         second.clean_up()
+        client.delete_topic("_schemas")  # it raises if the run has deleted the registry
         self.assertEqual([len(run.injected) for run in (first, second)], [1, 1])
         self.assertEqual([each.api for each in first.traffic.requests].count("Produce"), 1)
         self.assertEqual((client.topics(), [each.name for each in client.groups()]), (["t"], ["kept"]))
@@ -205,3 +212,69 @@ class ClockTests(SynchronousTestCase):
         for offset, stamp_s, expected_s in ((1, 5, 5), (2, 15, 115), (3, 115, 115), (4, 25, 325), (4, 250, 320)):
             self.assertEqual(advances.by_brokers_clock(1, offset, stamp_s * 1000), expected_s * 1000)
         self.assertEqual(advances.by_brokers_clock(1, 4, -1), -1)
+
+    def test_a_segment_is_as_old_as_its_own_records(self):
+        """If this failed, retention would delete new records with old ones, or keep a segment that has expired."""
+        replica, advances = Mock(), Mock(by_brokers_clock=lambda _group, offset, _timestamp_ms: offset)
+        replica.log.ages._chain.rows = [Mock(base=Mock(offset=3), end=Mock(offset=8))]
+        for method in ("first_ms", "newest_ms"):
+            self.patch(record_ages.Ages, method, Mock())
+        ages = record_ages._AdjustedAges(replica, advances)
+        self.assertEqual((ages.first_ms(0), ages.newest_ms(0)), (3, 7))
+
+
+def idle_node():
+    """A node with two replicas and two schedulers that have nothing left to do."""
+    node = Mock(clock=SimpleNamespace(doubt_ms=int, wall_ms=int, wall_s=int), ready=Deferred())
+    replicas = {TopicPartition("t", n): Mock(log_start=5, start_goal=5, leads=False) for n in range(2)}
+    node.replicas = Mock(opening=(), groups={}, by_name=replicas)
+    node.view.state.topics.topics = {"t": SimpleNamespace(partitions=range(2))}
+    node.broker.shares._led, node.broker.transactions.shards = {}, list
+    node.schedules.schedulers, node.upkeep.retention._round = {"a": Mock(), "b": Mock()}, AsyncMock()
+    return node
+
+
+class WaitTests(SynchronousTestCase):
+    """Each wait fails at once, and its error says what it has waited for."""
+
+    def setUp(self):
+        self.patch(clock, "PATIENT_S", -1)
+        self.nodes = [idle_node(), idle_node()]
+        self.patch(embedded, "NebulaNode", Mock(side_effect=self.nodes))
+        self.cluster = embedded.EmbeddedCluster(None, 2, 11550, self.mktemp())
+
+    def assert_advance_waits(self, what):
+        self.assertRaisesRegex(ClusterFailed, what, finished, self.cluster.system.advance(self.nodes, 1))
+
+    def test_an_advance_waits_for_each_step_on_the_last_node(self):
+        """If this failed, `advance` would return while one node or partition still has the earlier state."""
+        last = self.nodes[1]
+        finished(self.cluster.system.advance(self.nodes, 1))
+        last.upkeep.retention._round.assert_awaited_once()
+        last.replicas.by_name["t", 1].log_start = 4
+        self.assert_advance_waits("retention is applied")
+        last.broker.transactions.shards = lambda: [SimpleNamespace(ending=["other", schedule_topic("t")])]
+        self.assert_advance_waits("deliveries are committed")
+        last.schedules.schedulers["b"].is_done_until.return_value = False
+        self.assert_advance_waits("schedules are delivered")
+        for doubt_ms, wall_s in ((1, 0), (0, 1)):
+            last.clock.doubt_ms, last.clock.wall_s = Mock(return_value=doubt_ms), Mock(return_value=wall_s)
+            self.assert_advance_waits("agree on the time")
+        last.replicas.opening = [1]
+        self.assert_advance_waits("replicas are open")
+
+    def test_every_partition_needs_a_leader(self):
+        """If this failed, an advance or a change of leaders would leave out a partition."""
+        self.cluster.start()
+        for node in self.nodes:
+            node.replicas.by_name["t", 1].serving = False
+        self.assert_advance_waits("all partitions have leaders")
+        self.assertRaisesRegex(ClusterFailed, "t has leaders", finished, self.cluster.move_leaders("t"))
+
+    def test_a_start_waits_for_every_node(self):
+        """If this failed, a test would begin while a node is not ready."""
+        started = self.cluster.start()
+        for node in self.nodes:
+            self.assertNoResult(started)
+            node.ready.callback(None)
+        self.assertIs(self.successResultOf(started), self.cluster)

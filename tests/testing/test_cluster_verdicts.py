@@ -3,7 +3,7 @@
 import os
 import signal
 from pathlib import Path
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -106,3 +106,29 @@ class ClusterTests(SynchronousTestCase):
             breaker.carry_out(node, action)
         self.assertEqual(self.cluster.spawned, ["n1", "n2"])
         self.assertEqual(self.cluster.processes["n3"].signals, [signal.SIGSTOP, signal.SIGCONT])
+
+    def test_a_start_waits_for_every_node(self):
+        """If this failed, a cluster would count as started without one node, or leave the others running."""
+        self.patch(processes, "_is_free", lambda _port: True)
+        for name in self.cluster.names:
+            cluster = ScriptedCluster(self.directory)
+            cluster.spawn, cluster.processes[name].returncode = cluster.spawned.append, 1
+            self.assertRaisesRegex(ClusterFailed, f"{name} exited", cluster.__enter__)
+            self.assertEqual([each for each in cluster.spawned if cluster.processes[each].poll()], cluster.names)
+
+    def test_a_watched_node_must_stop_cleanly(self):
+        """If this failed, a node that fails during its shutdown would go unnoticed."""
+        failing, logging = ScriptedWatchedCluster(self.directory), ScriptedWatchedCluster(self.directory)
+        failing.processes["n3"].statuses[signal.SIGTERM] = 1
+        logging.logs["n3"] = "12:00 Unable to format event"
+        for cluster, phrase in ((failing, "status 1"), (logging, "1 tracebacks")):
+            cluster.stop("n3")
+            self.assertRaisesRegex(ClusterFailed, phrase, cluster.close)
+
+    def test_a_client_is_the_administrator_only_without_own_credentials(self):
+        """If this failed, a test of permissions would run as a super user."""
+        cluster = ScriptedCluster(self.directory, password="sesame")
+        with patch("nebula.client.NebulaClient") as new_client:
+            for settings in ({}, {"user": "alice"}, {"token": "a"}):
+                processes.ProcessCluster.client(cluster, **settings)
+                self.assertEqual("sesame" in str(new_client.call_args), not settings)

@@ -79,6 +79,26 @@ class WaitTests(SynchronousTestCase):
         for arguments in (("", [], 0), ("g", [0.3], 0), ("g", [], -1), ("g", [], None), ("g", [], float("nan"))):
             self.assertRaises(ValueError, wait_until_consumed, GroupClient(5), *arguments)
 
+    def test_named_committed_and_abandoned_topics_all_count(self):
+        """If this failed, naming a topic would end the wait while the group lags on another."""
+        found = self.missing(GroupClient(4), "u", abandoned={"g": {("v", 0): 4}}.get)
+        self.assertEqual([line.split()[0] for line in found.splitlines()[2:]], ["t-0:", "u-0:", "v-0:"])
+
+    def test_a_finished_partition_hides_no_other(self):
+        """If this failed, the wait would end after the first partition that is consumed."""
+        for client in (GroupClient(5), GroupClient(2, lag=0), GroupClient(4, last=3)):
+            client.offsets = lambda _topic: {0: (0, 5), 1: (0, 5), 2: (0, 0)}
+            found = self.missing(client, timeout=0.1, abandoned={"g": {("t", 0): 1}}.get)
+            self.assertEqual([line.split()[0] for line in found.splitlines()[2:]], ["t-1:"])
+
+    def test_the_wait_lasts_until_every_transaction_has_ended(self):
+        """If this failed, a test would read its output before the last transaction marker is written."""
+        client, states = GroupClient(5), ["PrepareAbort", "PrepareCommit", "Ongoing"]
+        client.open_transactions = lambda: [
+            SimpleNamespace(name="w", state=each) for each in ("Ongoing", states.pop(0))
+        ]
+        self.assertEqual((self.missing(client, timeout=1), states), ("", []))
+
 
 class ExternalBrokerTests(SynchronousTestCase):
     def test_only_a_broker_that_was_empty_is_emptied(self):
@@ -88,6 +108,7 @@ class ExternalBrokerTests(SynchronousTestCase):
             ([], [], True, ["t", "g"]),
             ([], [], False, []),
             (["_orders"], [], True, []),
+            (["my__schemas"], [], True, []),
             ([], [group], True, []),
         ):
             deleted = []
@@ -108,3 +129,7 @@ class ExternalBrokerTests(SynchronousTestCase):
             self.assertRaises(NotImplementedError, call)
         self.patch(external, "NebulaClient", lambda *_address, **_settings: nullcontext(GroupClient(5)))
         self.assertRaises(NotConsumed, broker.wait_until_consumed, "g", "u", timeout=0)
+
+    def test_the_registry_is_on_the_first_node(self):
+        """If this failed, schemas would go to another port than the broker's."""
+        self.assertEqual(ExternalBroker("[::1]:10550, other:1").registry_url, "http://[::1]:11550")

@@ -85,11 +85,11 @@ class DirectoryTests(SynchronousTestCase):
     def test_only_abandoned_directories_are_removed(self) -> None:
         """If this failed, a test run would delete a running cluster's data, or files that are not Nebula's."""
         temporary = Path(self.mktemp()).absolute()
-        for name in ("nebula-abandoned", "nebula-without-owner", "nebula-link", "foreign"):
+        for name in ("nebula-abandoned", "nebula-without-owner", "nebula-link", "not-nebula-own"):
             (temporary / name).mkdir(parents=True)
-        for name in ("nebula-abandoned", "foreign"):
+        for name in ("nebula-abandoned", "not-nebula-own"):
             (temporary / name / OWNER).touch()
-        (temporary / "nebula-link" / OWNER).symlink_to(temporary / "foreign" / OWNER)
+        (temporary / "nebula-link" / OWNER).symlink_to(temporary / "not-nebula-own" / OWNER)
         self.patch(tempfile, "tempdir", str(temporary))
         expected = set(temporary.iterdir())
         for user, removed in ((os.getuid() + 1, set()), (os.getuid(), {temporary / "nebula-abandoned"})):

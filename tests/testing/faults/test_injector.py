@@ -152,6 +152,14 @@ class ProduceTests(InjectorCase):
         self.node.step_on(EVERY_S)
         self.assertEqual((sum(counts), {self.produce("b") for _ in range(5)}), (1, {NONE}))
 
+    def test_similar_requests_are_not_taken_for_the_target(self):
+        """If this failed, a fault would count as injected although it has hit another request."""
+        self.node.create("t2")
+        self.fail_publish("t", client="ap")
+        self.assertEqual([self.produce("a", "t2", "ap"), self.produce("b")], [NONE, NONE])
+        self.delay_request("*")
+        self.assertEqual([self.produce("c"), self.produce("c", "t2"), self.stored()], [CLOSED, NONE, "b"])
+
 
 class GroupTests(InjectorCase):
     def setUp(self):
@@ -280,3 +288,12 @@ class GroupTests(InjectorCase):
         self.assertEqual(error_in(ask("ShareAcknowledge", AcknowledgeType.ACCEPT)), errors.INVALID_RECORD_STATE)
         again = self.wait(acquire)[0]
         self.assertEqual((again["first_offset"], again["delivery_count"], self.missed()), (job, 2, []))
+
+    def test_abandoned_offsets_accumulate_for_their_group(self):
+        """If this failed, a wait would hang after a second failed commit, or end early for another group."""
+        for partition, offset in ((0, 1), (1, 5), (0, 2)):
+            self.fail_commit("*")
+            rows = [{"partition_index": partition, "committed_offset": offset}]
+            self.call("OffsetCommit", 9, group_id="g", topics=[{"name": "t", "partitions": rows}])
+        self.node.step_on(2.1)
+        self.assertEqual(list(map(self.injector.abandoned_offsets, "gh")), [{("t", 0): 2, ("t", 1): 5}, {}])

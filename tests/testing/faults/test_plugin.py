@@ -103,6 +103,7 @@ class PluginTests(SynchronousTestCase):
     def setUp(self):
         self.enterContext(patch.dict(os.environ, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", NEBULA_TEST_BROKERS=""))
         self.addCleanup(signal.setitimer, signal.ITIMER_REAL, *signal.getitimer(signal.ITIMER_REAL))
+        os.environ.pop("PYTEST_XDIST_WORKER", None)
         self.patch(sys, "meta_path", sys.meta_path.copy())
         self.patch(sys, "path", sys.path.copy())
         self.enterContext(patch.object(testing, "Broker", ScriptedBroker))

@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.faults.injector import PendingFault
 from nebula.testing.faults.kinds import FaultEvent, FaultNotInjected, FaultTarget, ordinal
+from nebula.testing.faults.pytest_runs import _is_wrong_result
 from nebula.testing.faults.requests import has_error
 from nebula.testing.faults.runs import MAX_EFFECTS, FaultRun, calls_of
 from nebula.testing.faults.search import FaultDraw, FaultSelection, parse_faults
@@ -91,3 +92,19 @@ class RunTests(SynchronousTestCase):
         """If this failed, `lose_ack` would be spent on a ShareFetch that has accepted nothing."""
         rows = [{"error_code": errors.NONE}, {"acknowledge_error_code": errors.INVALID_RECORD_STATE}]
         self.assertEqual((has_error({"partitions": rows[:1]}), has_error({"partitions": rows})), (False, True))
+
+    def test_each_of_several_faults_counts(self):
+        """If this failed, faults that were missed together would pass, or a second fault would void an excuse."""
+        faults = parse_faults('lose_ack("t"); pause(1, "t")')
+        first, second = (PendingFault(fault, by_plugin=True) for fault in faults)
+        self.assertRaises(
+            FaultNotInjected, FaultRun(injectors={1: SimpleNamespace(pending=[first, second])}).check_required
+        )
+        FaultRun(injectors={1: SimpleNamespace(pending=[first]), 2: SimpleNamespace(pending=[second])}).check_required()
+        self.assertFalse(FaultRun(faults, injected=events(faults), failure="a", is_reported_error=True).has_failed)
+
+    def test_only_a_long_stall_excuses_an_expired_wait(self):
+        """If this failed, a test that waits in vain for a lost record would pass."""
+        for seconds, is_wrong in ((0.4, True), (0.5, False)):
+            run = FaultRun(parse_faults(f'fail_publish("t"); pause({seconds}, "t")'))
+            self.assertEqual(_is_wrong_result(None, run, TimeoutError()), is_wrong)

@@ -160,3 +160,23 @@ class ConfirmationTests(SynchronousTestCase):
         self.assertIn("no fault for client test at Produce of topic orders (the test's input)", notes)
         self.assertIsNotNone(self.search(lambda kinds, _number: "fail_publish" in kinds)[0])
         self.assertIsNotNone(self.search(lambda kinds, _number: "rebalance" in kinds, is_reported_error=True)[0])
+
+    def test_a_failure_that_needs_all_faults_of_its_run(self):
+        """If this failed, a bug that needs several faults would be dismissed as flaky."""
+        failed, _notes = self.search(lambda kinds, _number: len(kinds) == 3)
+        self.assertEqual(len(failed.drawn), 3)
+
+    def test_only_drawn_faults_that_happened_are_counted(self):
+        """If this failed, a search that has injected nothing would pass."""
+        own = [FaultEvent(RequestFault("lose_ack", ORDERS, 99), "Produce", 99, 0.0, "app")]
+        search = FaultSearch(lambda faults: FaultRun(faults, traffic=traffic(), injected=own), 2, 0, FaultSelection())
+        self.assertEqual((search.find_failure("test", search.run_test(())), search.runs, search.faults), (None, 2, 0))
+
+    def test_a_skip_hides_no_failure(self):
+        """If this failed, a run that is skipped and then fails in its teardown would pass."""
+
+        def run_test(faults):
+            injected = [FaultEvent(fault, "Produce", 1, 0.0, "app") for fault in faults]
+            return FaultRun(faults, traffic=traffic(), injected=injected, is_skipped=True, failure="a" * len(faults))
+
+        self.assertIsNotNone(FaultSearch(run_test, 1, 0, FaultSelection()).find_failure("test", run_test(())))

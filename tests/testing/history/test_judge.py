@@ -216,3 +216,22 @@ class JudgeTests(SynchronousTestCase):
         """If this failed, a rule could be added that nothing shows to work."""
         text = Path(__file__).read_text()
         self.assertEqual([rule for rule in RULES if f"            {rule}" not in text], [])
+
+    def test_boundaries_and_several_witnesses(self) -> None:
+        """If this failed, a violation at a boundary, or beside a correct reader or group, would go unnoticed."""
+        self.check("""
+            lost                 | told a0 a1 a2 | log @1 - a2 | retained
+            unseen               | log a0 a1 | r1 a0 | r2* a0
+            skipped              | log a0 a1 a2 | r1 a0 a1 a2 | r2 a0 - a2
+            well                 | told a0 a1 a2 | r1 a0 - a2 | retained
+            reordered, reordered | log a2 a0 a1
+            reordered            | log a1 b0 a0
+            never sent           | log a-1
+            missed               | log @1 a1 | retained | g has 0
+            missed               | log a0 a1 | g has 2 a0 a1 | h>1 has 2
+            went back            | log | end 1 2 | start 1 0
+            well                 | told a0=k | log - a1=k | compacted
+            well                 | told a0=k | log | r1 - a1=k! | compacted
+            well                 | told b0=k b1=k | log - b1=k b0=k | compacted
+            changed              | log a0 a1 | r1 a0 a2
+        """)

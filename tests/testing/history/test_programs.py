@@ -55,6 +55,14 @@ class TransactionTests(SynchronousTestCase):
         (wrong,) = RecordedTransactions().judge([(b"x", 0)])
         self.assertIn("x is no transaction", wrong.what)
 
+    def test_the_right_number_of_records_is_not_enough(self) -> None:
+        """If this failed, a duplicate in one partition would make up for a loss in another."""
+        transactions = RecordedTransactions()
+        transactions.begins(b"aborted", [0])
+        transactions.begins(b"t", [0, 2, 2])
+        transactions.ended(b"t", committed=True)
+        self.check(transactions)
+
 
 class TaskTests(SynchronousTestCase):
     """A queue with the tasks a, b and c."""

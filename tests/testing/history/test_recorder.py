@@ -202,3 +202,12 @@ class RecorderTests(SynchronousTestCase):
             groups["unanswered"].commits(0, offset)
         self.topic.read_back(0, 3, 3, [])
         self.assertEqual([each.what.split()[1] for each in self.history.judge()], ["behind"])
+
+    def test_every_topic_and_partition_is_checked(self) -> None:
+        """If this failed, a loss outside the first partition, or in a topic that was deleted later, would pass."""
+        for topic in (self.topic, self.history.topic("u")):
+            for partition in range(2):
+                self.writer.stored(self.writer.send(topic), partition, 0)
+                topic.read_back(partition, 0, 1, [])
+        self.topic.end()
+        self.assertEqual([each.where for each in self.history.judge()], ["t-0", "t-1", "u-0", "u-1"])

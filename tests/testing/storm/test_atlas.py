@@ -87,3 +87,11 @@ class AtlasTests(SynchronousTestCase):
         self.atlas.give(names)
         self.assertFalse(self.atlas.calm_since(began))
         self.assertTrue(self.atlas.calm_since(time.monotonic()))
+
+    def test_a_lost_disk_counts_until_its_own_node_has_recovered(self) -> None:
+        """If this failed, a storm would destroy a second replica before the first is repaired."""
+        self.atlas.give(self.atlas.take(self.dice, loses=True, wanted=["n1"]))
+        self.atlas.whole("n2")
+        self.assertEqual((self.atlas.take(self.dice, loses=True), self.atlas.calm_since(time.monotonic())), ((), False))
+        self.atlas.take_this("n2")
+        self.assertEqual(self.atlas.take(self.dice, alone=True), ())

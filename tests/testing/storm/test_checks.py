@@ -2,6 +2,7 @@
 
 import json
 import signal
+from concurrent.futures import Future
 from contextlib import nullcontext
 from pathlib import Path
 from random import Random
@@ -21,11 +22,15 @@ from nebula.testing.storm import (
     faults,
     new_queues,
     nodes,
+    partial_faults,
+    producers,
     queue_users,
+    readers,
     storm,
     transactors,
 )
-from nebula.testing.storm.awaited import finished
+from nebula.testing.storm.awaited import AwaitedClient, finished
+from nebula.testing.storm.consumers import Got
 from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
 from tests.testing.storm.scripted_world import WorldCase, rules
 
@@ -162,6 +167,61 @@ class NodeTests(WorldCase):
             topic = self.add_topic(configs)
             topic.configure({"segment.ms": "1"})
             self.assertEqual((topic.recorded.retained, topic.recorded.compacted), expected)
+
+    def test_a_pause_excuses_one_stall_of_its_backlog(self):
+        """If this failed, one frozen process would excuse all later stalls."""
+        backlog, other = (f"event-loop stall: {where} sampled 99 times" for where in (nodes.BACKLOG, "other"))
+        for lines, count in (([backlog], 0), ([backlog, backlog], 1), ([other], 1)):
+            self.cluster.logs["n1"] = "\n".join([nodes.PAUSED, "started", *lines])
+            self.assertEqual(rules(nodes.from_logs(self.cluster, False)), ["log"] * count)
+
+    def test_no_second_disk_is_wiped_before_the_first_node_is_ready(self):
+        """If this failed, a node that never gets its records back would pass."""
+        self.cluster.wipe = Mock()
+        self.assertTrue(faults.play(self.world, "wipe", Random(1)))
+        self.cluster.wipe = self.cluster.unready.add
+        self.assertRaisesRegex(ClusterFailed, "all records again", faults.play, self.world, "wipe", Random(1))
+        self.assertFalse(faults.play(self.world, "wipe", Random(1)))
+
+    def test_a_node_that_does_not_respond_after_its_fault(self):
+        """If this failed, a node that hangs after a restart would pass."""
+        self.cluster.page = lambda _name, _path: ""
+        faults.play(self.world, "kill", Random(1))
+        self.assertEqual(len(self.world.exits), 1)
+
+    def test_a_partial_failure_is_diagnosed_and_must_take_effect(self):
+        """If this failed, a storm would pass without its fault, or without checking `doctor`."""
+        checks, self.cluster.restore_links = Mock(), Mock()
+        self.patch(faults, "Diagnosis", lambda *_arguments: nullcontext(checks))
+        self.cluster.cut = Mock(side_effect=["rules", OSError])
+        for failures in (0, 1):
+            faults.play(self.world, "isolate", Random(1))
+            self.assertEqual((len(self.world.timeline.failed), checks.check.call_count), (failures, 1))
+        self.cluster.restore_links.assert_called_once_with("rules")
+
+    def test_a_replica_is_repaired_only_without_any_defect(self):
+        """If this failed, bit rot that stays would count as repaired."""
+        sound = {"corruptions": False, "quarantined": False, "needs_replay": False}
+        self.assertFalse(disk_faults._is_whole(self.directory))
+        for defect in ({}, *({name: True} for name in sound)):
+            files = Mock(batches=Mock(return_value=[]), **sound | defect)
+            self.patch(disk_faults, "PartitionFiles", Mock(open=Mock(return_value=files)))
+            self.assertEqual(disk_faults._is_whole(self.directory), not defect)
+            files.batches.assert_called_once_with(check=True)
+
+    def test_a_node_may_refuse_a_corrupt_file_only_with_an_error_code(self):
+        """If this failed, a crash on a corrupt file would pass, or the disk of a running node would be wiped."""
+        for status, line, exits in ((None, "", 0), (disk_faults.FAILED, "NEB-1301", 0), (disk_faults.FAILED, "", 1)):
+            self.new_world()
+            self.cluster.logs["n1"] = "an earlier NEB-1301\n"
+            path = Path(self.cluster.data_dir("n1"), "marks")
+            path.parent.mkdir(exist_ok=True)
+            path.write_bytes(b"data")
+            with partial_faults.flip_file(self.world, ["n1"], Random(1)):
+                self.assertNotEqual(path.read_bytes(), b"data")
+                self.cluster.processes["n1"].returncode = status
+                self.cluster.logs["n1"] += line
+            self.assertEqual((len(self.world.exits), path.exists()), (exits, status is None))
 
 
 def row(status, text="", node="", check=""):
@@ -329,3 +389,33 @@ class ProgramTests(WorldCase):
         ):
             self.assertEqual(rules(programs.rest()), ["program hangs"] * count)
         self.assertEqual(rules(queues.judge(self.world)), ["left undone"])
+
+    def test_a_worker_that_gives_up_accepts_nothing(self):
+        """If this failed, a task that is never redelivered would count as done."""
+        tasks, consumer = RecordedTasks(), Mock(poll=Mock(side_effect=[records(b"a"), records(b"b")]))
+        tasks.stored([b"a", b"b"])
+        work = queue_users.shift(AwaitedClient(consumer), tasks, lambda: True, Mock(side_effect=[False, True]))
+        self.assertRaises(queue_users.GivesUp, finished, work)
+        self.assertIn("1 tasks (b)", tasks.judge({})[0].what)
+
+    def test_a_producer_reports_each_result(self):
+        """If this failed, a failed record would count as acknowledged, or an acknowledged one would not be checked."""
+        stored, failed, report = Future(), Future(), Mock()
+        self.client.publish_later.side_effect = stored, failed
+        with patch("nebula.client.NebulaClient.at", return_value=self.client):
+            producers.NebulaProducer("", True).send("t", [(None, b"", report)] * 2)
+        stored.set_result({"partition": 1, "offset": 7})
+        failed.set_exception(OSError("why"))
+        self.assertEqual([call.args for call in report.mock_calls], [(1, 7, ""), (-1, -1, "OSError: why")])
+
+    def test_a_member_may_repeat_records_but_not_miss_them(self):
+        """If this failed, a rebalance would be a violation, or a record that a group has skipped would be none."""
+        topic, writer = self.add_topic(), self.world.history.writer("w")
+        for offset in range(3):
+            writer.stored(writer.send(topic.recorded), 0, offset)
+        member = readers.ConsumerRun(topic, "m")
+        for offset in (0, 0, 2):
+            member.got(Got(0, offset, None, b"w %d" % offset))
+        self.client.group_offsets.return_value = {TopicPartition("t", 0): 3}
+        storm.ask_group(self.world, topic, "observer")
+        self.assertEqual([(each.rule, each.offset) for each in self.world.history.judge()], [("missed", 1)])

@@ -12,11 +12,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.model import TopicPartition
+from nebula.testing import processes
 from nebula.testing.history.transactions import RecordedTransactions
 from nebula.testing.storm import copiers, transactors
 from nebula.testing.storm.link_outages import draw_link, exposed_links
 from nebula.testing.storm.transactors import LONG_OPEN_S, Alternating, Hold, coordinated_name
 from nebula.testing.storm.world import Placement
+from tests.testing.manual_time import ManualTime
 
 TIER = "quick"
 
@@ -96,10 +98,13 @@ class StalledCopyTests(SynchronousTestCase):
     def test_a_copy_that_does_not_commit(self) -> None:
         """If this failed, a storm would pass although an exactly-once copy never commits after the faults."""
         self.patch(copiers, "RESUME_S", 0.2)
+        ManualTime(self, processes)
         self.patch(copiers, "_keys", lambda _world, _topic: [])
         client = SimpleNamespace(
             publish=lambda *_record, partition: {"offset": 7},
-            group_offsets=lambda _group: {TopicPartition(copiers.SOURCE, n): 7 for n in range(copiers.PARTITIONS)},
+            group_offsets=lambda _group: {
+                TopicPartition(copiers.SOURCE, n): 8 if n else 7 for n in range(copiers.PARTITIONS)
+            },
         )
         world: Any = SimpleNamespace(client=client)
         (found,) = copiers.StormCopies(["nebula"], "", Random).judge(world)

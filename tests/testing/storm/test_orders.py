@@ -110,3 +110,10 @@ class PlanTests(SynchronousTestCase):
         for name, fault in FAULTS.items():
             self.assertEqual(1 in drawn(1, 60, [name]).copies, not fault.loses and fault.symptoms is None)
             self.assertFalse(fault.loses and fault.nodes == ALL)
+
+    def test_one_fault_among_others_decides(self) -> None:
+        """If this failed, a storm would excuse errors without cause, or wipe the only replica of a topic."""
+        plain, mixed = drawn(1, 60, ["kill"]), {name: drawn(1, 60, ["kill", name]) for name in FAULTS}
+        self.assertEqual(mixed["wipe"].copies, (3,))
+        for fault, flag in (("delay", "partial"), ("rot", "reported"), ("cut", "makes_unfit"), ("full-disk", "images")):
+            self.assertEqual((getattr(plain, flag), getattr(mixed[fault], flag)), (False, True), flag)

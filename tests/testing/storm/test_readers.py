@@ -49,6 +49,7 @@ class HangingReaderTests(SynchronousTestCase):
         topic = OperatedTopic("t", 1, 1, {}, history.topic("t"), count())
         topics.add(topic)
         consumer = StuckConsumer()
+        self.patch(readers, "REST_S", 0)
         self.patch(readers, "CONSUMERS", {"stuck": lambda *_given: consumer})
         reader = Reading(
             "r0", False, ["stuck"], "", topics, Timeline(lambda _at, _text: None, lambda _at: True), Random(1)

@@ -178,6 +178,21 @@ class OutcomeTests(WorldCase):
         row["uploaded"] = 4
         self.assertRaises(ClusterFailed, storm.wait_for_uploads, self.world)
 
+    def test_one_partition_delays_the_final_checks(self):
+        """If this failed, a partition without a leader or with a pending upload would not be checked."""
+        self.topic.configure(storm.TIER_CONFIGS)
+        rows = [{"partition": n, "uploaded": 5, "local_start": 0} for n in range(2)]
+        self.patch(storm, "require_report", lambda *_request: {"partitions": rows})
+        for second, phrase in (((0, 6), "is uploaded"), ((-1, 5), "has a leader")):
+            self.client.offsets = {"t": {0: (0, 5), 1: second}}.get
+            self.assertRaisesRegex(ClusterFailed, phrase, storm.wait_for_uploads, self.world)
+
+    def test_only_librdkafka_may_repeat_a_record_in_a_new_epoch(self):
+        """If this failed, duplicates of other idempotent producers would be excused."""
+        self.values = [b"nebula-0 0", b"librdkafka-1 0"]
+        _start, records = storm.read_all(self.world, "t", 0, 0, 2)
+        self.assertEqual([each.epoch for each in records], [0, -1])
+
 
 class WriterTests(WorldCase):
     def test_results_of_records(self):
