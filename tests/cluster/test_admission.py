@@ -4,7 +4,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import levels
 from nebula.cluster import schedules
-from nebula.cluster.admission import Admission, RecordsRefused, TimestampRefused, TopicNotWritable
+from nebula.cluster.admission import Admission, RecordsRefused, RefusedBatch, TimestampRefused, TopicNotWritable
 from nebula.cluster.config_edits import validate_topic
 from nebula.cluster.configs import FENCED, RESTORING, BadConfig
 from nebula.cluster.groups.records import TOPIC as OFFSETS
@@ -54,6 +54,15 @@ class AdmissionTests(SynchronousTestCase):
         self.assertEqual(admit(configs, 5, key=None).max_timestamp, 1000)
         self.assertRaises(TimestampRefused, admit, configs, 5, attributes=LOG_APPEND_TIME)
         self.assertRaises(RecordsRefused, admit, configs | {"cleanup.policy": "compact"}, 5, key=None)
+
+    def test_the_size_limit_and_schema_checks_of_the_topic(self):
+        """If this failed, a topic would accept larger batches than configured, or validate the wrong part."""
+        size = admit({}, 1).size
+        admit({"max.message.bytes": str(size)}, 1)
+        self.assertRaises(RefusedBatch, admit, {"max.message.bytes": str(size - 1)}, 1)
+        for part in ("key", "value"):
+            rules = Admission.of({f"confluent.{part}.schema.validation": "true", "retention.ms": "1"})
+            self.assertEqual((rules.schema_parts, rules.plain), ((part,), False))
 
 
 class ScheduleTopicTests(SynchronousTestCase):

@@ -4,12 +4,23 @@ from functools import partial
 
 from nebula.cluster.groups import Committed, JoinRequest
 from nebula.cluster.groups.assigned.group import check_reader, committing_member
-from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic
+from nebula.cluster.groups.classic.member import reads_of
+from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
+from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.migration import (
+    beat_classic,
+    classic_record,
+    join_classic,
+    leave_classic,
+    sync_classic,
+    upgraded_members,
+)
 from nebula.cluster.groups.offsets import consumed_floors, expired_offsets
 from nebula.wire import errors
-from tests.cluster.consumer_story import ConsumerStory
+from tests.cluster.consumer_story import ConsumerStory, Coordinator, places
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import codes, refusal
+from tests.cluster.test_expiry import subscription
 
 TIER = "quick"
 
@@ -90,6 +101,51 @@ class ClassicGroupTests(OffsetRules, Story):
         self.join()
         self.assertEqual(([*expired_offsets(self.group, 100)], self.group.seal()), ([], False))
 
+    def test_a_later_commit_or_deletion_beats_an_open_transaction(self):
+        """If this failed, the end of a transaction would bring back a replaced or deleted offset."""
+        offsets, other = self.group.offsets, ("t", 1)
+        offsets.wait(1, dict.fromkeys((T, U, other), offset(1)))
+        offsets.wait(2, {other: offset(2)})
+        offsets.keep({T: offset(5)})
+        offsets.drop([U])
+        offsets.end_transaction(2, False)
+        self.assertEqual(offsets, {T: offset(5)})
+        offsets.end_transaction(1, True)
+        self.assertEqual(offsets, {T: offset(5), other: offset(1)})
+
+    def test_every_members_subscription_keeps_offsets(self):
+        """If this failed, offsets could be deleted that one of several members reads, or has just read."""
+        (first,) = self.join(metadata=subscription("t"))
+        second = self.join(metadata=subscription("u"))
+        self.sync(*self.join(first.member_id, metadata=subscription("t")), {second[0].member_id: b"u"})
+        self.assertEqual(self.group.subscribed(), {"t", "u"})
+        self.group.leave(second[0].member_id, None, self.now)
+        self.assertEqual(self.group.subscribed(), {"t", "u"})
+        self.join(metadata=b"unreadable")
+        self.assertIsNone(self.group.subscribed())
+
+    def test_members_of_another_protocol_type_keep_all_offsets(self):
+        """If this failed, a Connect worker's metadata would be taken for a subscription."""
+        self.group.offsets.keep({U: offset(1)})
+        self.sync(*self.join(kind="connect", metadata=subscription("t")))
+        self.assertEqual([*expired_offsets(self.group, 100)], [])
+
+    def test_the_slowest_group_counts_in_any_order(self):
+        """If this failed, retention would follow the last group instead of the slowest."""
+        groups = [self.make(0.0) for _ in range(3)]
+        for group, row in zip(groups, (offset(5), offset(9), offset(2)._replace(time_ms=0)), strict=True):
+            group.offsets.keep({T: row})
+        self.assertEqual([consumed_floors(each, 100)[T] for each in (groups, groups[::-1])], [(5, 2)] * 2)
+
+    def test_a_returning_static_member_waits_for_its_record(self):
+        """If this failed, a static member would get an ID that the next coordinator fences."""
+        self.sync(*self.join(instance="i"), instance="i")
+        self.at_once = False
+        answers = self.join(instance="i")
+        self.assertEqual(answers, [])
+        self.waiting.pop()(GroupError(errors.NOT_COORDINATOR))
+        self.assertEqual(codes(answers), [errors.NOT_COORDINATOR])
+
 
 class ConsumerGroupTests(OffsetRules, ConsumerStory):
     def join_classic(self, member_id, instance=None, owned=OWNS_NOTHING):
@@ -128,6 +184,52 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.assertEqual(refusal(beat_classic, group, "new", None, new.epoch, 0), errors.UNKNOWN_MEMBER_ID)
         leave_classic(group, "", "i")
         self.assertEqual([*group.members], ["new"])
+
+    def test_the_topics_of_all_members_and_patterns_are_subscribed(self):
+        """If this failed, the offsets of a topic that only one member reads would expire."""
+        self.join("a", "t")
+        self.join("b", "u", pattern="v.*")
+        self.group.resolved("v.*", frozenset("v"), self.host.time)
+        self.assertEqual(
+            (self.group.read_since(10**9), self.group.subscription(self.group.members["b"])), ({*"tuv"}, {*"uv"})
+        )
+        self.assertLessEqual({*self.host.records()}, {*self.group.keys})
+
+    def test_retention_begins_when_the_last_member_leaves(self):
+        """If this failed, old offsets would expire as soon as their consumer stops."""
+        self.group.offsets.keep({T: offset(1)})
+        self.join("m")
+        self.later(5)
+        self.beat("m", -1)
+        self.assertEqual([[*expired_offsets(self.group, self.host.wall_ms() - age)] for age in (1, 0)], [[], [T]])
+
+    def test_a_response_waits_for_the_latest_write(self):
+        """If this failed, a member would get an assignment that the next coordinator does not know."""
+        self.host.at_once, answers = False, []
+        for name in "ab":
+            self.join_classic(name)
+        sync_classic(self.group, "b", None, self.group.members["b"].epoch, (None, None), self.host.time, answers.append)
+        for expected in ([], [errors.NONE]):
+            self.host.commit()
+            self.assertEqual(codes(answers), expected)
+
+    def test_a_deletion_covers_members_whose_removal_is_not_stored(self):
+        """If this failed, a deleted group would come back with a former member."""
+        self.join("m")
+        self.host.refuses = errors.COORDINATOR_NOT_AVAILABLE
+        self.beat("m", -1)
+        self.assertLessEqual({*self.host.records()}, {*self.group.keys})
+
+    def test_a_classic_member_rejoins_for_a_new_assignment(self):
+        """If this failed, a classic member would keep partitions of a new member, or the group be downgraded."""
+        self.join_classic("old")
+        self.later(2)
+        self.join("new")
+        epoch = self.group.members["old"].epoch
+        self.assertEqual(
+            refusal(beat_classic, self.group, "old", None, epoch, self.host.time), errors.REBALANCE_IN_PROGRESS
+        )
+        self.assertFalse(self.group.only_classic)
 
 
 class CommitTests(Story):
@@ -169,3 +271,34 @@ class AssignedCommitTests(ConsumerStory):
                 errors.UNKNOWN_MEMBER_ID,
             )
         self.assertIsNone(committing_member(self.group, "", None, -1, 9, in_transaction=True))
+
+
+class MigrationTests(Story):
+    def upgrade(self, user_data=b"", **more):
+        """Return the consumer group that replaces a classic group whose only member reads t-0."""
+        (joined,) = self.join(**{"metadata": SUBSCRIPTION + OWNS_NOTHING} | more)
+        self.sync(joined, {joined.member_id: b"\0\1" + OWNS_T_0 + len(user_data).to_bytes(4) + user_data})
+        group = ConsumerGroup("g", ConsumerGroupSettings(), Coordinator())
+        group.begin(upgraded_members(self.group, group, self.now), joined.generation)
+        group.inherit(self.group)
+        return group
+
+    def test_assignments_and_offsets_survive_both_directions(self):
+        """If this failed, a change of protocol would give a partition two readers, or lose offsets."""
+        self.group.offsets.keep({T: offset(1)})
+        group = self.upgrade()
+        (member,) = group.roster
+        self.assertEqual(((*member.assigned,), member.epoch, group.offsets), (places("t", 0), 1, {T: offset(1)}))
+        group.epoch_at_last_leave = 5
+        record = classic_record(group, 0)
+        self.assertEqual((record["generation"], reads_of(record["members"][0]["assignment"])), (5, {"t": [0]}))
+
+    def test_only_standard_consumers_are_upgraded(self):
+        """If this failed, an upgrade would discard assignments that the coordinator does not understand."""
+        custom, data = {"protocols": ["custom"]}, {"user_data": b"x"}
+        for more in (custom, data, custom | data, {"kind": "connect"}, {"metadata": b"?"}):
+            self.setUp()
+            self.assertEqual(
+                refusal(partial(self.upgrade, **more)),
+                errors.NONE if more in (custom, data) else errors.GROUP_ID_NOT_FOUND,
+            )

@@ -7,16 +7,21 @@ from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.access.users import DropCredential
+from nebula import levels
+from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.cluster.commands import (
+    AllocateProducerIdsFrom,
     CreateTopic,
     DeleteTopic,
     EditConfigs,
     FinalizeLevel,
+    ForgetTier,
     RegisterNode,
     SetConfigs,
     encode,
 )
+from nebula.cluster.configs import BadConfig, check_level
+from nebula.cluster.mirrors import MarkMirrorCopies
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIRST, NEWEST, SECOND, THIRD, level_of
@@ -96,6 +101,31 @@ class NeededTests(SynchronousTestCase):
     def test_a_command_without_a_level_is_refused(self) -> None:
         """If this failed, a new command would be submitted at any level, and stop the nodes of earlier releases."""
         self.assertRaises(AssertionError, needed_level, object())
+
+    def test_one_new_value_among_old_ones_raises_the_level(self):
+        """If this failed, a node of an earlier release would get a command that it applies differently."""
+        old = ("retention.ms", "set", "5")
+        for command, level in (
+            (EditConfigs("topic", "a", (old, ("cleanup.policy", "set", " "))), levels.FOURTH),
+            (EditConfigs("topic", "a", (old, ("cleanup.policy", "delete", None))), FIRST),
+            (EditConfigs("cluster", "", (("log.cleanup.policy", "set", ""),)), levels.FOURTH),
+            (
+                EditConfigs(
+                    "group",
+                    "g",
+                    (("share.session.timeout.ms", "set", "1"), ("share.assignment.interval.ms", "set", "1")),
+                ),
+                levels.FOURTH,
+            ),
+            (SetConfigs("a", {"cleanup.policy": ""}), levels.FOURTH),
+            (SetCredential("u", "m", 1, "00", "", ""), levels.FOURTH),
+            (AllocateProducerIdsFrom("n1", 1, 1), levels.PRODUCER_ID_FLOOR),
+            (ForgetTier("a"), levels.TIERS),
+            (MarkMirrorCopies("m", (), ()), levels.STANDBY),
+        ):
+            self.assertEqual(needed_level(command), level, command)
+        check_level(["nebula.restoring"], THIRD)
+        self.assertRaises(BadConfig, check_level, ["retention.ms", "nebula.restoring"], SECOND)
 
 
 class SnapshotTests(SynchronousTestCase):

@@ -228,6 +228,29 @@ class PartitionTests(SynchronousTestCase):
         strange = rows[-2]
         self.assertEqual(BATCH.unpack_from(strange, len(strange) - BATCH.size)[2], 0, "it is forgotten as silent")
 
+    def test_a_retry_has_the_same_first_and_last_sequence(self):
+        """If this failed, a longer batch would be acknowledged as a duplicate, and its other records be lost."""
+        self.write(7, 0)
+        self.write(7, 1)
+        for first in (0, 1):
+            self.assertRaises(SequenceGap, self.state.check, written(7, first)._replace(last_offset_delta=1))
+
+    def test_only_the_open_epoch_is_in_its_transaction(self):
+        """If this failed, a batch would skip the coordinator's verification, and open a hanging transaction."""
+        self.assertRaises(SequenceGap, self.state.check_first, written(7, 1))
+        self.write(7, 0, epoch=1)
+        self.state.check_first(written(7, 1, epoch=1))
+        self.assertEqual([self.state.in_transaction(7, epoch) for epoch in range(3)], [False, True, False])
+        self.assertEqual(
+            [self.state.expects(written(7, *each)) for each in ((1, 1), (2, 1), (0, 2), (1, 2))],
+            [True, False, False, False],
+        )
+        marker = self.finish(7, epoch=1)
+        self.assertFalse(self.state.in_transaction(7, 1))
+        self.assertEqual(
+            [self.state.transactions.unstable(high, 0) for high in (marker, marker + 1)], [[(-1, 0, marker)], []]
+        )
+
 
 class EndTests(SynchronousTestCase):
     """The batch that ends a transaction."""

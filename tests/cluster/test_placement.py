@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.placement import choose, controller_voters, place, plan_balance, plan_drain, spread_over_racks
+from nebula.cluster.topics import PartitionPlacement
 from nebula.supervisor.names import machine_of
 from tests.support.tiers import in_tier
 
@@ -74,6 +75,18 @@ class RackTests(SynchronousTestCase):
             self.assertEqual(len(moved[key]), len(set(moved[key])))
             there = len(racks_of(NODES, racks))
             self.assertEqual(len(racks_of(moved[key], racks)), min(len(row), there))
+
+    def test_a_drain_drops_replicas_only_if_allowed(self):
+        """If this failed, a drain would lower a replication factor unasked, or remove the only replica."""
+        one, two = ("t", 0), ("t", 1)
+        known = {one: ["n1"], two: ["n1", "n2"], ("t", 2): ["n2"]}
+        self.assertEqual(plan_drain(known, "n1", ["n2"]), ({one: ["n2"]}, [two]))
+        self.assertEqual(plan_drain(known, "n1", [], fewer=True), ({two: ["n2"]}, [one]))
+
+    def test_min_insync_replicas_during_a_move(self):
+        """If this failed, a move would need more or fewer acknowledgements than both replica sets can give."""
+        for before, after, expected in ((3, 2, 2), (2, 3, 2), (4, 4, 3)):
+            self.assertEqual(PartitionPlacement(1, NODES[:before], target=NODES[-after:]).min_isr(3), expected)
 
 
 WORKERS = ("n1", "n2", "n3", "n1.w2", "n2.w2", "n3.w2")

@@ -3,7 +3,7 @@
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import levels
-from nebula.cluster.access import tokens
+from nebula.cluster.access import acls, tokens
 from nebula.cluster.access.acls import (
     AddRules,
     Filter,
@@ -14,6 +14,7 @@ from nebula.cluster.access.acls import (
     Resource,
     Rule,
 )
+from nebula.cluster.access.quotas import CLIENT, CONNECTIONS, FETCHED, IP, PRODUCED, USER, AlterQuotas
 from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.cluster.commands import (
     AllocateProducerIdsFrom,
@@ -21,10 +22,12 @@ from nebula.cluster.commands import (
     DeleteTopic,
     EditConfigs,
     FinalizeLevel,
+    FinishReassign,
     ForgetTier,
     Reassign,
     RecordBackup,
     RecordTierStore,
+    RecreatePartition,
     RegisterNode,
     SetConfigs,
     SetDrained,
@@ -174,6 +177,30 @@ class MirrorTests(StateTestCase):
         )
         self.assertEqual([*map(MirroredLog(1, epochs=((3, 0), (4, 10))).epoch_before, (0, 10, 11))], [-1, 3, 4])
 
+    def test_a_mirror_that_is_created_again_owns_no_earlier_copies(self):
+        """If this failed, a new mirror would delete ACLs and users that the promoted cluster has taken over."""
+        self.apply(
+            CopyMirrorAcls("a", (acl("t"),), ()),
+            MarkMirrorCopies("a", ("user",), ()),
+            RecordPromotion("a", report=("r",)),
+        )
+        self.apply(SetMirror("a", "source", ".*", ".*", True, 0), CopyMirrorAcls("a", (), (acl("t"),)))
+        self.assertEqual(
+            (self.state.access.acls.rules, self.state.mirrors.copies, self.state.mirrors.reports), ({acl("t")}, {}, {})
+        )
+
+    def test_a_refused_acl_is_not_recorded_as_copied(self):
+        """If this failed, a mirror would later delete an ACL that an administrator has added."""
+        self.patch(acls, "MAX_RULES", 0)
+        self.assert_refused(CopyMirrorAcls("a", (acl("t"),), ()))
+        self.assertFalse(self.state.mirrors.acls.get("a"))
+
+    def test_a_promotion_spares_a_mirror_with_a_longer_name(self):
+        """If this failed, promoting one mirror would open the topics of another."""
+        self.apply(SetMirror("ab", "source", ".*", ".*", True, 0))
+        self.create("ab", {MIRROR: "ab/01"})
+        self.assertEqual(self.state.carry_out(PromoteMirror("a")), {"topics": ["a"]})
+
 
 class AccessTests(StateTestCase):
     def test_tokens_end_with_their_owners_last_credential(self):
@@ -249,6 +276,47 @@ class AccessTests(StateTestCase):
         self.assertEqual([*map(topics.acl_name, (real, ordinary, SCHEDULES_OF + "c"))], ["a", ordinary, "c"])
         self.assertEqual((topics.schedules_of("a").name, topics.schedules_of("b")), (real, None))
 
+    def test_whom_a_token_concerns(self):
+        """If this failed, a stranger could renew a token, or one of its principals could not."""
+        made = tokens.DelegationToken("t", "owner", "requester", ("a", "b"), 0, 1, 1, "s")
+        self.assertEqual([*map(made.concerns, ("owner", "requester", "a", "b", "own"))], [True] * 4 + [False])
+
+    def test_a_new_password_replaces_the_old_one(self):
+        """If this failed, a changed password would stay valid, or removing an unknown one would delete the user."""
+        self.apply(*(SetCredential("u", "a", 1, "", key, "") for key in ("old", "new")))
+        self.assert_refused(DropCredential("u", "b"), SetCredential("v", "a", 1, "", "", "", first=True))
+        self.assertEqual(self.state.access.users.credentials["u"]["a"].stored_key, "new")
+
+    def test_the_most_specific_quota_applies(self):
+        """If this failed, quotas would have another precedence than in Kafka, or one removal would remove two."""
+        users, clients = ([((kind, name),), ((kind, None),)] for kind, name in ((USER, "u"), (CLIENT, "c")))
+        entities = [client + user for user in (*users, ()) for client in (*clients, ())][:-1]
+        self.apply(*(AlterQuotas(each, ((PRODUCED, rank), (FETCHED, rank))) for rank, each in enumerate(entities, 1)))
+        for rank, entity in enumerate(entities, 1):
+            self.assertEqual(
+                [self.state.access.quotas.find(key, "u", "c")[0] for key in (PRODUCED, FETCHED)], [rank, 1]
+            )
+            self.apply(AlterQuotas(entity, ((PRODUCED, None),)))
+        self.apply(
+            *(AlterQuotas(((IP, name),), ((CONNECTIONS, rate),)) for name, rate in ((None, 1), ("127.0.0.2", 2)))
+        )
+        self.assertEqual([*map(self.state.access.quotas.of_address, ("127.0.0.1", "::ffff:127.0.0.2"))], [1, 2])
+        self.assert_refused(
+            *(AlterQuotas(users[0], (each,)) for each in ((PRODUCED, 0), (PRODUCED, float("inf")), (CONNECTIONS, 1)))
+        )
+
+    def test_an_upgrade_keeps_ordinary_topics_ordinary(self):
+        """If this failed, a topic of an earlier release would get the ACLs of another, and be deleted with it."""
+        self.state.level = levels.SCHEDULES
+        self.apply()
+        real, uncompacted, wide = (SCHEDULES_OF + name for name in "abc")
+        self.create(real, COMPACTED)
+        self.create(uncompacted)
+        self.apply(CreateTopic(wide, wide, ((0, ("n1",)),) * 2, COMPACTED))
+        for level in (levels.SCHEDULES, levels.ORDINARY_TOPICS):
+            self.apply(FinalizeLevel(level))
+            self.assertEqual([*map(self.state.topics.acl_name, (real, uncompacted, wide))], ["a", uncompacted, wide])
+
 
 class NodeTests(StateTestCase):
     def test_a_node_keeps_the_replicas_that_it_may_need(self):
@@ -286,6 +354,52 @@ class NodeTests(StateTestCase):
         self.state.level = levels.MEMBERS_IN_MARKERS - 1
         self.assertFalse(self.state.changes_members_in_markers(2))
 
+    def test_one_replica_of_a_topic_keeps_its_node(self):
+        """If this failed, a node that holds only some partitions of a topic would be removed, or lose them."""
+        self.apply(CreateTopic("t", "t", ((0, ("n1",)), (0, ("n2",)))))
+        self.assert_refused(UnregisterNode("n1"), UnregisterNode("n2"))
+        self.assertEqual([self.state.departed(name, [1, 2]) for name in ("n1", "n2")], [[2], [1]])
+
+    def test_a_cancelled_target_stays_until_the_move_is_finished(self):
+        """If this failed, a node that may be a voter would delete its replica, or its partition be recreated."""
+        self.create("t")
+        self.apply(Reassign("t", 0, ("n1", "n2")))
+        self.assert_refused(FinishReassign(1, ("n2",)))
+        for replicas in (("n1",), ("n1",), ()):
+            self.apply(Reassign("t", 0, replicas))
+            self.assertEqual(
+                (self.state.departed("n2", [1]), self.state.topics.topics["t"].partitions[0].goal), ([], ("n1",))
+            )
+            self.assert_refused(RecreatePartition(1, ("n1",), 1), FinishReassign(1, ("n1", "n2")))
+        self.apply(FinishReassign(1, ("n1",)))
+        self.assertEqual(self.state.departed("n2", [1]), [1])
+
+    def test_the_first_term_of_new_partitions_never_falls(self):
+        """If this failed, clients would ignore the leader of a recreated topic, because its epoch is lower."""
+        for name in "abc":
+            self.create(name)
+        self.apply(DeleteTopic("a", term=9), DeleteTopic("b", term=2), RecreatePartition(3, ("n1",), 3))
+        self.assertEqual(self.state.topics.topics["c"].partitions[0].term, 9)
+
+    def test_edits_change_only_their_configs_in_each_scope(self):
+        """If this failed, setting one config would reset the others, or replacing all would keep them."""
+        rates = "leader.replication.throttled.rate", "follower.replication.throttled.rate"
+        for scope, name, keys, read in (
+            ("broker", "1", rates, lambda: self.state.configs_of("n1")),
+            ("cluster", "", rates, lambda: self.state.configs_of("n2")),
+            (
+                "group",
+                "g",
+                ("share.session.timeout.ms", "share.record.lock.duration.ms"),
+                lambda: self.state.group_configs.get("g", {}),
+            ),
+        ):
+            self.apply(*(EditConfigs(scope, name, ((key, "set", "9000"),)) for key in keys))
+            self.assertEqual(read(), dict.fromkeys(keys, "9000"))
+            self.state.level = levels.GROUP_CONFIG_RESET
+            self.apply(EditConfigs(scope, name, (), replace=True))
+            self.assertEqual(read(), {})
+
 
 class AclMatchTests(StateTestCase):
     def test_each_field_of_an_acl_decides_whether_it_applies(self):
@@ -313,3 +427,45 @@ class AclMatchTests(StateTestCase):
                     Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC, "ab"
                 )
                 self.assertEqual(decision.allowed, allow if fields in matching else not allow, fields)
+
+    def test_each_field_of_a_filter_limits_what_is_removed(self):
+        """If this failed, DeleteAcls would also remove ACLs that differ from its filter in one field."""
+        rule = acl("ab")
+        changes = {
+            "principal": "User:*",
+            "host": "h",
+            "operation": Operation.ALL,
+            "resource": Resource.GROUP,
+            "pattern": Pattern.PREFIXED,
+            "name": "abc",
+            "allow": False,
+        }
+        rules = (rule, acl("*"), *(rule._replace(**{name: value}) for name, value in changes.items()))
+        for removed in rules:
+            self.apply(AddRules(rules), RemoveRules((Filter(*removed),)))
+            self.assertEqual({*rules} - self.state.access.acls.rules, {removed})
+        for name, expected in (("abc", True), ("xab", False), ("a", False)):
+            self.assertEqual(Filter(pattern=Pattern.MATCH, name=name).fits(acl("ab", True, Pattern.PREFIXED)), expected)
+
+    def test_a_removed_acl_grants_nothing(self):
+        """If this failed, a removed ACL would stay in force until the next restart."""
+        acls, asked = self.state.access.acls, (Requester("User:u", "h"), Operation.WRITE, Resource.TOPIC)
+        for command, allowed in ((AddRules((acl("t"),)), True), (RemoveRules((Filter(),)), False)):
+            acls.apply(command)
+            self.assertEqual((acls.somewhere(*asked), acls.verdict(*asked, "t").allowed), (allowed, allowed))
+
+    def test_which_acls_give_a_permission_on_any_topic(self):
+        """If this failed, the check for any topic would follow other rules than the check for one."""
+        for rules, expected in (
+            ([acl("t")._replace(host="other")], False),
+            ([acl("t")._replace(principal="User:*", operation=Operation.ALL)], True),
+            ([acl("t"), acl("t", False)], True),
+            ([acl("t"), acl("t", False)._replace(principal="User:*", operation=Operation.ALL)], False),
+            ([acl("t"), acl("u"), acl("t", False)._replace(operation=Operation.DESCRIBE)], True),
+        ):
+            self.apply(RemoveRules((Filter(),)), AddRules(tuple(rules)))
+            self.assertEqual(
+                self.state.access.acls.somewhere(Requester("User:u", "h"), Operation.DESCRIBE, Resource.TOPIC),
+                expected,
+                rules,
+            )

@@ -14,7 +14,7 @@ from nebula.cluster.cleaning import (
     wants_roll,
 )
 from nebula.cluster.config_deletions import deletion_warning
-from nebula.cluster.configs import UNRECONCILED
+from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import MIRROR
 
 TIER = "quick"
@@ -86,6 +86,22 @@ class RetentionTests(SynchronousTestCase):
         limit = {"nebula.retention.segments": "2"}
         self.assertEqual([RetentionConfig.of(each).segments for each in (limit, limit | TIERED)], [2, -1])
 
+    def test_consumption_and_other_limits_add_up(self):
+        """If this failed, consumed retention would pass the high watermark, or switch off the other limits."""
+        self.assertEqual(start(NeededOffsets(True, 40, 40), high=19, consumed=True), 10)
+        self.assertEqual(start(NeededOffsets(True, None, 10), consumed=True, ms=0), 30)
+        self.assertEqual(start(NeededOffsets(True, 40, 40), consumed=True, delete=False), 0)
+
+    def test_the_size_limit_with_unequal_segments(self):
+        """If this failed, retention would leave less than retention.bytes, or less than a group may keep."""
+        segments = [each._replace(size=size) for each, size in zip(SEGMENTS, (10, 500, 20, 30), strict=True)]
+        for limits, expected in (
+            ({"bytes": 51}, 10),
+            ({"bytes": 50}, 20),
+            ({"ms": 0, "groups": True, "group_bytes": 20}, 20),
+        ):
+            self.assertEqual(new_start(segments, 40, NOW, KEEP_ALL._replace(**limits), UNKNOWN), expected)
+
 
 class CompactionTests(SynchronousTestCase):
     def test_which_topics_are_compacted(self):
@@ -106,6 +122,22 @@ class CompactionTests(SynchronousTestCase):
         gains = ((0.5, False), (0.49, False), (0.1, True), (0, True))
         self.assertEqual([is_due(CompactionGain(1, *each), policy) for each in gains], [True, False, True, False])
         self.assertFalse(is_due(CompactionGain(1, 1.0), policy._replace(compact=False)))
+
+    def test_an_unfinished_promotion_holds_compaction(self):
+        """If this failed, compaction would remove schedules that the promotion has yet to compare."""
+        for more, expected in (
+            ({PROMOTION: UNFINISHED}, False),
+            ({PROMOTION: "x" + UNFINISHED}, True),
+            ({PROMOTION: UNFINISHED, MIRROR: "m"}, True),
+        ):
+            self.assertEqual(CompactionConfig.of(COMPACTED | more).compact, expected, more)
+
+    def test_each_config_has_its_own_effect(self):
+        """If this failed, tombstones would be deleted by another limit than delete.retention.ms."""
+        policy = CompactionConfig.of({"delete.retention.ms": "3", "min.compaction.lag.ms": "4"})
+        self.assertEqual((policy.tombstone_ms, policy.lag_ms), (3, 4))
+        for text, deletes in (("", False), ("compact", False), ("compact,delete", True)):
+            self.assertEqual(RetentionConfig.of({"cleanup.policy": text}).delete, deletes)
 
 
 class WarningTests(SynchronousTestCase):

@@ -7,7 +7,11 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups.consumer import TopicIdPartition
-from nebula.cluster.groups.share import ShareAssignment
+from nebula.cluster.groups.records import Committed
+from nebula.cluster.groups.share import ShareAssignment, ShareGroup, ShareGroupSettings, ShareHeartbeat
+from nebula.cluster.shares.records import UNKNOWN
+from nebula.wire import errors
+from tests.cluster.consumer_story import Coordinator
 
 TIER = "quick"
 
@@ -55,3 +59,65 @@ class SimpleTests(SynchronousTestCase):
     def assigned(self, members: int, partitions: int) -> list[frozenset[TopicIdPartition]]:
         task = ShareAssignment(1, {"t": places("t", partitions)}, {str(n): frozenset("t") for n in range(members)})
         return list(task.run().values())
+
+
+class InitializationTests(SynchronousTestCase):
+    def setUp(self):
+        self.host, self.asked, self.answers = Coordinator(), [], []
+        self.host.topics = {"t": 2, "u": 1}
+        self.host.begin_states = lambda _group, rows, then: self.asked.append((rows, then))
+        self.group = ShareGroup("g", ShareGroupSettings(), self.host)
+
+    def join(self, topics="t", **more):
+        self.group.heartbeat(
+            ShareHeartbeat("m", 0, topics=frozenset(topics), **more), self.host.time, self.answers.append
+        )
+
+    def store(self, *codes):
+        """Complete the pending initialization with these error codes, and return its partitions and start offsets."""
+        rows, then = self.asked.pop()
+        then(codes)
+        return [(each.tp.partition, each.start) for each in rows]
+
+    def test_only_stored_partitions_are_assigned(self):
+        """If this failed, a member would get a partition without a state, or a new partition would skip records."""
+        self.join()
+        self.assertEqual((self.answers, self.group.unused), ([], False))
+        self.assertEqual(self.store(errors.NONE, errors.NOT_COORDINATOR), [(0, UNKNOWN), (1, UNKNOWN)])
+        self.assertEqual([each.partition for each in self.answers[0].assigned], [0])
+        self.host.set_topic("t", 3)
+        self.join()
+        self.assertEqual(self.store(errors.NONE, errors.NONE), [(1, 0), (2, 0)])
+        self.assertEqual(len(self.group.partitions), 3)
+
+    def test_a_group_is_kept_until_its_last_topic_has_ended(self):
+        """If this failed, a queue without workers would lose its position."""
+        self.join("tu", from_start=True)
+        self.assertEqual({start for _, start in self.store(*[errors.NONE] * 3)}, {0})
+        self.group.heartbeat(ShareHeartbeat("m", -1), self.host.time, self.answers.append)
+        self.assertLessEqual({*self.host.records()}, {*self.group.keys})
+        for name, count in (("t", 3), ("u", 1)):
+            self.assertEqual((self.group.idle, len(self.group.partitions)), (False, count))
+            self.group.end_topics([self.host.topic(name).topic_id])
+        self.assertTrue(self.group.idle)
+
+    def test_committed_offsets_outlast_a_failed_initialization(self):
+        """If this failed, a converted group would lose its offset, or use that of a deleted topic."""
+        row = Committed(7, -1, "", 0, self.host.topic("u").topic_id)
+        self.group.offsets.keep({("u", 0): row, ("t", 0): row})
+        self.group.begin_at_offsets()
+        self.store(errors.NOT_COORDINATOR)
+        self.join("u")
+        self.assertEqual(self.store(errors.NONE), [(0, 7)])
+
+    def test_the_next_coordinator_initializes_nothing_again(self):
+        """If this failed, a new coordinator would reset the positions of a queue."""
+        self.join()
+        self.store(errors.NONE, errors.NONE)
+        group = self.group = ShareGroup("g", ShareGroupSettings(), self.host)
+        for key, value in self.host.records().items():
+            _group, name = group.records.decode_key(key)
+            group.take_record(name, group.records.decode_value(name.kind, value), self.host.time)
+        self.assertEqual(group.reads(group.members["m"]), {"t": [0, 1]})
+        self.join()
+        self.assertEqual(self.asked, [])

@@ -2,6 +2,8 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.cluster.configs import BadConfig
+from nebula.cluster.group_configs import in_effect, share_settings, validate_group
 from nebula.cluster.shares.partition import (
     AcknowledgeType,
     MemberAcknowledgements,
@@ -110,3 +112,46 @@ class SettlementTests(SynchronousTestCase):
             self.jobs.trim(log_start)
             self.jobs.expire(0, SETTINGS)
             self.assertEqual(self.jobs.uncounted.total, remembered)
+
+    def test_a_pending_dead_letter_is_never_passed(self):
+        """If this failed, a rejected record behind a delayed or long job would be settled without its dead letter."""
+        for kind, delay_ms in ((RELEASE, 1000), (AcknowledgeType.RENEW, 0)):
+            self.setUp()
+            self.answer("a", 1, 1, REJECT)
+            self.answer("b", 2, 3)
+            self.jobs.note_worker("a", False)
+            self.jobs.answer("a", [MemberAcknowledgements(0, 0, [kind], delay_ms)], 0, SETTINGS._replace(most_out=2))
+            self.answer("b", 1, 1, lock_lost=True)
+            self.jobs.skip(1, 2)
+            self.assertEqual((self.unsettled(), self.jobs.settled), ([0, 1, 4], 2))
+
+    def test_only_a_release_can_take_back_a_delivery(self):
+        """If this failed, an unstarted job would use up an attempt, or an accepted one would run again."""
+        self.answer("a", 0, 1, RELEASE, not_started=True)
+        self.answer("b", 2, 2, not_started=True)
+        self.assertEqual(self.jobs.stored(), [StoredSpan(2, 3, RecordState.ACKNOWLEDGED, 1)])
+        self.assertEqual((self.jobs.quiet, self.jobs.available(1, SETTINGS)), (False, [(0, 1)]))
+
+    def test_released_records_come_before_new_ones(self):
+        """If this failed, the shortcut for new records would skip or overwrite a released one."""
+        self.jobs.acquire_new("c", 6, 8, 10)
+        self.assertEqual((self.jobs.next_new(1, SETTINGS), self.jobs.out, self.unsettled()), (6, 6, [*range(8)]))
+        self.answer("a", 0, 0, RELEASE)
+        self.assertIsNone(self.jobs.next_new(1, SETTINGS))
+
+    def test_the_delivery_limit_stays_within_the_clusters_bounds(self):
+        """If this failed, records would be given up after another number of deliveries than configured."""
+        name = "share.delivery.count.limit"
+        cluster = {
+            f"group.{name}": "4",
+            "group.share.min.delivery.count.limit": "3",
+            "group.share.max.delivery.count.limit": "6",
+        }
+        self.assertEqual(share_settings(in_effect({}, cluster)).deliveries, 4)
+        for value, effective in ((2, 3), (3, 3), (6, 6), (7, 6)):
+            own = {name: str(value)}
+            self.assertEqual(share_settings(in_effect(own, cluster)).deliveries, effective)
+            if value == effective:
+                validate_group(own, own, cluster, {})
+            else:
+                self.assertRaises(BadConfig, validate_group, own, own, cluster, {})

@@ -119,3 +119,15 @@ class TierPolicyTests(SynchronousTestCase):
         """If this failed, one config change would delete the bucket's records, or tiering could never be disabled."""
         self.assertRaises(BadConfig, validate_tiering, "t", TIERED, {}, levels.NEWEST, True)
         validate_tiering("t", TIERED, {"remote.log.delete.on.disable": "true"}, levels.NEWEST, True)
+
+    def test_local_limits_are_inherited_only_by_default(self):
+        """If this failed, a local limit of -1 or 0 would be replaced by the topic's retention."""
+        total = TIERED | {
+            "retention.ms": "5",
+            "retention.bytes": "7",
+            "nebula.retention.consumed": "true",
+            "nebula.retention.segments": "3",
+        }
+        for value, expected in (("-2", (5, 7)), ("-1", (-1, -1)), ("0", (0, 0))):
+            local = local_retention(total | {"local.retention.ms": value, "local.retention.bytes": value})
+            self.assertEqual((local.ms, local.bytes, local.segments, local.consumed), (*expected, 3, False))

@@ -11,7 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionRefused, TransactionStatus
 from nebula.cluster.transactions import transitions as to
+from nebula.cluster.transactions.delegation import Delegation
 from nebula.cluster.transactions.records import read_key, read_value, transaction_key, transaction_value
+from nebula.cluster.transactions.reservations import ALWAYS_RESERVED, reserve
 from nebula.cluster.transactions.transitions import LAST_EPOCH, ProducerIdNeeded
 from nebula.model import DecodeError
 from nebula.wire import errors
@@ -258,6 +260,35 @@ class VerifyTests(OneId):
         self.assertEqual(self.verify(producer, PLACE), errors.CONCURRENT_TRANSACTIONS)
         self.marked()
         self.assertEqual(self.verify(producer, PLACE), errors.TRANSACTION_ABORTABLE)
+
+    def test_added_partitions_join_the_earlier_ones(self):
+        """If this failed, a partition would get no marker, or adding one would extend the timeout."""
+        self.begin()
+        self.add()
+        self.now_ms += 5
+        self.add(None, ("t", 1))
+        self.add(None, ("t", 1), ("t", 2))
+        self.assertEqual((self.known.partitions, self.known.started_ms), ({PLACE, ("t", 1), ("t", 2)}, 1000))
+        for epoch in (-1, 1):
+            self.assertEqual(self.verify(self.producer._replace(epoch=epoch), PLACE), errors.PRODUCER_FENCED)
+
+    def test_a_delegated_partition_is_unused_only_if_all_holders_say_so(self):
+        """If this failed, a partition that one node has written would get no marker."""
+        delegation = Delegation(ProducerEpoch(1, 0), {("t", index) for index in range(4)})
+        delegation.keep([PLACE])
+        self.assertEqual(delegation.unused([[("t", 1)], [], [("t", 2)]]), {("t", 3)})
+        self.assertEqual(delegation.unused([[("t", 1)], None]), set())
+        self.assertEqual([*map(delegation.grant, "aba")], [True, True, False])
+        delegation.is_recalled = True
+        self.assertEqual((delegation.grant("c"), delegation.holders), (False, ["a", "b"]))
+
+    def test_a_reservation_includes_the_added_partitions(self):
+        """If this failed, the next coordinator would not know a partition of the transaction."""
+        added = frozenset([PLACE])
+        for count, total in ((1, 3), (ALWAYS_RESERVED - 1, ALWAYS_RESERVED), (ALWAYS_RESERVED, 2)):
+            earlier = frozenset(("u", index) for index in range(count))
+            reserved = reserve(added, earlier, earlier, lambda _topic: 2)
+            self.assertEqual((PLACE in reserved, len(reserved)), (True, total))
 
 
 class StoredTests(SynchronousTestCase):

@@ -6,6 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, InvalidBatch, InvariantBroken, NotLeading, Position, Voter
 from nebula.raft import messages as m
+from nebula.raft.invariants import SeenState, check_state, check_step
 from nebula.raft.messages import Ballot
 from nebula.raft.node import MAX_TERM_JUMP, ChangeRefused
 from nebula.raft.offload import OffloadedProgress, apply_progress
@@ -130,6 +131,55 @@ class FollowerTests(SynchronousTestCase):
         raft.step(N2, m.Install(1, old))
         self.assertIsNone(raft.ready().reset)
 
+    def test_a_vote_waits_for_its_own_ballot(self):
+        """If this failed, storing the term would release a vote of that term that is not stored yet."""
+        raft = a_follower()
+        raft.step(N2, m.Vote(2, START))
+        term_only = raft.ready().ballot
+        raft.step(N3, m.Vote(2, raft.end()))
+        raft.ballot_persisted(term_only)
+        self.assertEqual(raft.ready().messages, [])
+
+    def test_a_start_record_voids_earlier_syncs(self):
+        """If this failed, a sync of the discarded log would count for the new one."""
+        raft = a_follower()
+        raft.step(N2, m.Install(1, StartRecord(Position(1, 9), (), raft.voters, (), b"", b"")))
+        append(raft, 1, Position(1, 9), data(Position(1, 9)))
+        self.assertEqual((raft.cuts, raft.is_settled(1), raft.end()), (1, False, Position(1, 9)))
+
+    def test_a_second_conflict_keeps_the_pending_truncation(self):
+        """If this failed, two leaders in one turn would leave the conflicting tail in the log."""
+        raft, common = a_follower(), Position(1, 1)
+        for term in (2, 3):
+            append(raft, term, common, mark(term, common))
+        raft.persisted(Position(1, 2))
+        self.assertEqual((raft.persisted_end, raft.ready().truncate), (common, common))
+
+    def test_an_unknown_former_end_is_bounded_by_the_furthest_evidence(self):
+        """If this failed, a replica that has lost records would vote again before it has them back."""
+        for known, commit, bound in (((2, 9), (2, 5), (2, 9)), ((1, 1), (2, 5), (2, 5)), ((1, 1), (1, 2), (2, 0))):
+            raft = a_follower()
+            raft.quarantine, raft.former_end_unknown = Position(*known), True
+            append(raft, 2, raft.end(), commit=Position(*commit))
+            self.assertEqual(raft.quarantine, bound)
+
+    def test_a_conflict_inside_an_unwritten_run(self):
+        """If this failed, a truncation would also drop the matching batches that arrived in the same run."""
+        raft = a_follower()
+        kept, dropped = data(Position(1, 2)), data(Position(1, 3))
+        append(raft, 1, raft.end(), dropped._replace(data=kept.data + dropped.data))
+        append(raft, 2, kept.end, marker := mark(2, kept.end))
+        self.assertEqual([each.data for each in raft.ready().entries], [kept.data, marker.data])
+
+    def test_impossible_states_are_noticed(self):
+        """If this failed, the checks of the simulator and of the fast path would pass anything."""
+        raft, beyond = a_follower(), Position(1, 3)
+        for earlier in ({"term": 2}, {"voted_for": N3}, {"commit": beyond}):
+            self.assertRaises(InvariantBroken, check_step, SeenState.of(raft)._replace(**earlier), raft)
+        for name in ("commit", "persisted_end"):
+            setattr(raft := a_follower(), name, beyond)
+            self.assertRaises(InvariantBroken, check_state, raft)
+
 
 class CandidateTests(SynchronousTestCase):
     def test_replies_that_do_not_count(self):
@@ -233,6 +283,44 @@ class LeaderTests(SynchronousTestCase):
         self.assertEqual((raft.progress(N2), raft.persisted_end, raft.role), (Position(1, 0), end, "leader"))
         raft.step(N2, m.AppendReply(1, end, 0))
         self.assertRaises(InvariantBroken, raft.set_commit, Position(1, 0))
+
+    def test_half_of_four_voters_decide_nothing(self):
+        """If this failed, two halves of a group could each elect a leader, commit, and confirm reads."""
+        raft = node(N1, (N1, N2, N3, N4))
+        raft.step(N2, m.TimeoutNow(0))
+        drain(raft)
+        for sender in (N2, N2, N3):
+            self.assertEqual(raft.role, "candidate")
+            raft.step(sender, m.VoteReply(1, True))
+        drain(raft)
+        number = raft.confirm()
+        for sender in (N2, N2, N3):
+            self.assertEqual((raft.commit, raft.confirmed_round), (START, 0))
+            raft.step(sender, m.HeartbeatReply(1, raft.end(), number))
+        self.assertEqual((raft.commit, raft.confirmed_round), (raft.end(), number))
+
+    def test_a_reply_of_an_earlier_term_confirms_nothing(self):
+        """If this failed, a late reply to an earlier leadership would confirm a read."""
+        raft = a_serving_leader()
+        raft.step(N2, m.HeartbeatReply(0, START, raft.confirm()))
+        self.assertEqual(raft.confirmed_round, 0)
+
+    def test_the_leader_counts_only_what_it_has_stored(self):
+        """If this failed, an unsynced record or an unwritten log start would count toward a quorum."""
+        raft = a_serving_leader()
+        raft.step(N2, m.HeartbeatReply(1, propose(raft), 0, start=1))
+        self.assertEqual(
+            (raft.lead.durable(2), raft.progress(N1), raft.lead.agreed_start), (Position(1, 0), Position(1, 0), 0)
+        )
+
+    def test_compaction_is_settled_by_every_replica(self):
+        """If this failed, a tombstone would be removed that a learner or a repaired replica still needs."""
+        raft = a_serving_leader()
+        raft.change(raft.voters, (N4,))
+        self.patch(type(raft.tail.log), "compacted", 8)
+        for sender, compacted, settled in ((N2, 9, 0), (N3, 9, 0), (N4, 9, 8), (N2, 3, 3)):
+            raft.step(sender, m.HeartbeatReply(1, START, 0, 0, compacted))
+            self.assertEqual(raft.lead.settled, settled)
 
 
 class OffloadedTests(SynchronousTestCase):

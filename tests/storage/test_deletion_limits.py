@@ -10,10 +10,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.levels import SEGMENT_LISTS
 from nebula.model import START, InvariantBroken, Position
-from nebula.records.batch import TRANSACTIONAL, read_header, walk
+from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
 from nebula.records.control import TransactionEnd, end_batch
+from nebula.records.entries import TRANSACTION_END, Entry
 from nebula.records.record import build_batch
-from nebula.storage import checkpoint
+from nebula.storage import checkpoint, rewriting
 from nebula.storage.checkpoint import Checkpoint
 from nebula.storage.creation import is_half_made
 from nebula.storage.ended_transactions import EndedTransactions
@@ -25,7 +26,7 @@ from nebula.storage.segment import CorruptLog, NotLocal
 from nebula.storage.small_files import Cleaning, read_cleaning
 from tests.raft.script import Worst
 from tests.storage.test_compaction import HIGH, NOW, compact, finish, keyed, write
-from tests.storage.world import PATH, StoppableDisk, content, create, data, fill, mark, reopen, start_at
+from tests.storage.world import PATH, StoppableDisk, content, create, data, fill, mark, reopen, start_at, voters
 
 TIER = "quick"
 
@@ -120,6 +121,59 @@ class CompactionTests(SynchronousTestCase):
         self.assertEqual([header.base_offset for run in runs for _, header in walk(run) if header.count], [0, 1])
         self.disk.inode(self.disk.files()[1]).cut(10)
         self.assertRaises(CorruptLog, list, self.log.beginning.producers_before(Position(1, 2)))
+
+    def test_a_new_start_has_the_members_of_its_position(self):
+        """If this failed, retention would make an uncommitted change of members permanent, or undo a committed one."""
+        before = self.log.end()
+        write(self.log, voters(before, "a", "b", "c"))
+        self.assertEqual([len(self.log.record_at(each, 0, b"").voters) for each in (before, self.log.end())], [2, 3])
+
+    def test_a_segment_is_as_old_as_its_newest_record(self):
+        """If this failed, one old timestamp would make retention delete the recent records before it."""
+        for time_ms in (900, 100, 50):
+            write(self.log, data(self.log.end(), time_ms=time_ms))
+        self.assertEqual((self.log.newest_ms, reopen(self.disk).newest_ms), (900, 900))
+        self.log.truncate(Position(1, 6))
+        self.assertEqual(self.log.newest_ms, 900)
+
+    def test_the_unchanged_beginning_of_a_large_segment_is_kept(self):
+        """If this failed, compaction would lose the records before the first one that it removes."""
+        self.patch(rewriting, "BUFFER", 50)
+        for key in (b"a", b"b", b"b"):
+            write(self.log, keyed(self.log.end(), (key, b"v")))
+        self.log.roll()
+        self.log.checkpoint()
+        self.log.segment_bytes = 1
+        compact(self.log)
+        self.assertEqual(self.offsets(), [2, 3, 4, 6])
+
+    def test_a_segment_that_vanishes_is_corruption(self):
+        """If this failed, a replica that has lost a segment would not be repaired."""
+        self.disk.unlink(self.disk.files()[1])
+        self.assertRaises(CorruptLog, self.log.read_records_at, 1, 1, 4)
+        self.assertTrue(self.disk.exists(PATH + "/quarantine"))
+
+    def test_a_continued_read_is_bounded_and_checked(self):
+        """If this failed, a share group would get corrupt records, or bytes beyond the end of the log."""
+        position, size = self.log.end(), self.log.rows()[-1].size
+        self.log.read_records_at(3, 1, 4)
+        write(self.log, entry := data(position))
+        read, whole = self.log.chain.continue_read, self.log.rows()[-1].size
+        self.assertEqual(
+            [read(position, 999, each) for each in (size, whole - 1, whole)], [None, None, (entry.data, 5)]
+        )
+        self.disk.damage(self.disk.files()[-1], whole - 1)
+        self.assertIsNone(read(position, 999, whole))
+
+    def test_retention_reads_each_batch_once_and_no_corrupt_marker(self):
+        """If this failed, retention would repeat a producer's batch, or guess the outcome of a transaction."""
+        marker = end_batch(7, 0, TransactionEnd(True, 0), 0)
+        stamp(marker, 4, 1)
+        write(self.log, Entry(Position(1, 5), marker, TRANSACTION_END))
+        self.log.delete_before(self.log.record_at(Position(1, 4), 4, b""))
+        self.assertEqual([*self.log.beginning.producers_before(self.log.end())], [marker])
+        self.disk.damage(self.disk.files()[-1], self.log.rows()[-1].size - 1)
+        self.assertRaises(CorruptLog, list, self.log.beginning.producers_before(self.log.end()))
 
 
 class TransactionTests(SynchronousTestCase):

@@ -12,11 +12,12 @@ from nebula.storage.creation import log_exists, remove_log
 from nebula.storage.journal import JournalSettings
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
+from nebula.storage.log import NebulaLog
 from nebula.storage.segment import NO_BATCH, SparseIndex
 from nebula.storage.small_files import Quarantine
 from tests.broker.replicas.test_acknowledgement import append
 from tests.raft.script import Worst
-from tests.storage.test_compaction import compact
+from tests.storage.test_compaction import compact, finish
 from tests.storage.world import PATH, ByHand, StoppableDisk, create, data, fill, mark_on, reopen, start_at, tick
 from tests.support.simulator.host import ME, ManualHost
 
@@ -156,6 +157,77 @@ class LogTests(DurableCase):
         index = SparseIndex(START)
         index.add(Position(1, 9), 1 << 20, 0)
         self.assertIsNone(SparseIndex.decode(index.encode(5, NO_BATCH)[:-1] + b"\1", START, 5, NO_BATCH))
+
+    def test_a_sync_counts_only_for_what_the_log_still_has(self):
+        """If this failed, truncated records would count as durable, and so would their replacements."""
+        end, cut = self.log.end(), self.entries[3].end
+        self.log.truncate(cut)
+        for late in (end, self.entries[1].end):
+            self.log.synced(late, START)
+            self.assertEqual(self.log.persisted, cut)
+
+    def test_a_checkpoint_needs_the_commit_and_the_sync(self):
+        """If this failed, a checkpoint would claim records that a power failure or a new leader can remove."""
+        for is_synced in (True, False):
+            for save in (NebulaLog.checkpoint, lambda log: log.checkpoint_soon(0, lambda: None)):
+                self.setUp()
+                end = self.log.end()
+                self.log.append([data(end)])
+                self.log.synced(*((self.log.end(), end) if is_synced else (end, self.log.end())))
+                save(self.log)
+                self.background.run()
+                self.assertEqual(Checkpoint.decode(self.disk.read_file(PATH + "/checkpoint")).position, end)
+
+    def test_a_truncation_needs_its_checkpoint_and_mark(self):
+        """If this failed, a truncation on a full disk would look like lost records at the next start."""
+        self.log.checkpoint()
+        for refused in ("replace", "write"):
+
+            def fail(kind, refused=refused):
+                if kind == refused:
+                    raise OSError(errno.ENOSPC, "full")
+
+            self.disk.fail = fail
+            self.assertRaises(OSError, self.log.truncate, self.entries[1].end)
+            self.assertEqual(self.log.end(), self.entries[-1].end)
+
+    def test_more_corruption_does_not_shorten_a_quarantine(self):
+        """If this failed, a replica that is damaged twice would forget how far its log had reached."""
+        far = Position(1, 99)
+        self.disk.replace_file(PATH + "/quarantine", Quarantine(far, "", True).encode())
+        reopen(self.disk).note_corruption()
+        log = reopen(self.disk)
+        self.assertEqual((log.quarantine, log.former_end_unknown), (far, True))
+
+    def test_cut_off_segments_stay_until_they_are_replaced(self):
+        """If this failed, the only copy of records would be deleted before the repair has synced them."""
+        ends = [row.end for row in self.log.rows()[1:]]
+        self.quarantine()
+        self.log.bound_quarantine(START)
+        missing = [each for each in self.entries if each.end > self.log.end()]
+        self.log.append(missing)
+        for entry in missing:
+            self.log.synced(entry.end, START)
+            self.assertEqual(
+                sum("/damaged/" in path for path in self.disk.files()), sum(end > entry.end for end in ends)
+            )
+
+    def test_the_scrubber_checks_each_batch(self):
+        """If this failed, the scrubber would call a segment intact whose first or last batch is corrupt."""
+        row, path = self.log.rows()[0], self.disk.files()[0]
+        for at in (30, row.size - 1):
+            for is_corrupt in (True, False):
+                self.disk.damage(path, at)
+                self.assertEqual(bool(finish(self.log.scrub(row)).wrong), is_corrupt)
+
+    def test_a_partly_journaled_segment_needs_a_sync(self):
+        """If this failed, records behind the fast path's last frame would be acknowledged without a sync."""
+        chain = NebulaLog.open(self.disk, PATH, journal=Mock()).chain
+        before = chain.rows[-1].size
+        chain.append([data(chain.end)])
+        for size, starts in ((0, [before]), (before + 1, [before + 1]), (chain.rows[-1].size, [])):
+            chain.journaled(size)
+            self.assertEqual([start for _file, _segment, start in chain.unsynced_ranges()], starts)
 
 
 class NodeTests(DurableCase):

@@ -148,3 +148,18 @@ class TransactionTests(SynchronousTestCase):
             self.fill()
         self.assertEqual((self.ends(), len(self.records())), ([end], 2))
         settle(self.log)
+
+    def test_each_transaction_of_a_producer_decides_for_its_own_marker(self):
+        """If this failed, an untouched transaction would lose its marker, or keep that of the next one."""
+        self.log.segment_bytes = 1 << 20
+        self.put(7, b"a", b"kept")
+        kept = self.finish(7, True)
+        self.put(7, b"b", b"aborted")
+        self.finish(7, False)
+        self.log.roll()
+        self.fill(1)
+        for now_ms in (NOW, NOW + DELETE_MS):
+            self.compact(now_ms)
+            self.assertEqual(self.records(), [(0, b"kept")])
+            self.assertFalse(next(self.log.headers_from(kept)).attributes & HORIZON)
+        self.assertEqual(self.ends(), [kept])

@@ -22,6 +22,7 @@ from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
+from nebula.storage.small_files import Quarantine
 from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
@@ -352,6 +353,37 @@ class CheckpointTests(JournalTestCase):
         node.journal.checkpoint()
         self.assertRaises(OSError, file.size)
 
+    def test_a_truncation_during_a_checkpoint(self):
+        """If this failed, frames that an unfinished checkpoint has not freed would overwrite newer records."""
+        background = ByHand()
+        node = Follower(self.disk, background=background)
+        background.run()
+        for _ in range(3):
+            node.write(1)
+        node.journal.checkpoint()
+        node.write(1, term=2, keep=2, size=LARGE)
+        self.assert_survives(node)
+
+    def test_a_failed_round_frees_no_frames(self):
+        """If this failed, frames would be freed although another sync has reported their segment's write error."""
+        node = Follower(self.disk)
+        node.write(1)
+        node.request = lambda _files, _nbytes, done: done(OSError(errno.EIO, "failed"))
+        node.journal.checkpoint()
+        self.assertEqual((node.journal.checkpoints, node.journal.ring.used), (0, BLOCK_BYTES))
+
+    def test_a_repeated_checkpoint_covers_both_segments_of_a_log(self):
+        """If this failed, a segment that was sealed between two attempts would lose its frames without a sync."""
+        node = Follower(self.disk)
+        node.write(1)
+        patch = self.patch(self.disk, "sync_files", _raises(errno.EMFILE))
+        node.journal.checkpoint()
+        patch.restore()
+        node.replicas.groups[1].roll()
+        node.write(1)
+        node.journal.checkpoint()
+        self.assert_survives(node)
+
 
 def _raises(number: int) -> Callable[..., None]:
     def fail(*_args: Any) -> None:
@@ -374,6 +406,18 @@ class RingTests(SynchronousTestCase):
         self.assertFalse(ring.is_half_full)
         ring.take(ring.head, 2 * BLOCK_BYTES)
         self.assertTrue(ring.is_half_full)
+
+    def test_a_wrapped_ring_ends_at_its_oldest_frame(self):
+        """If this failed, new frames would overwrite frames whose segments are not synced."""
+        ring = Ring()
+        ring.end += 4 * BLOCK_BYTES
+        ring.take(RING_START, 4 * BLOCK_BYTES)
+        ring.release(RING_START + 2 * BLOCK_BYTES, 2 * BLOCK_BYTES)
+        for blocks in (2, 1):
+            at, room = ring.free_extent(BLOCK_BYTES)
+            self.assertEqual(room, blocks * BLOCK_BYTES)
+            ring.take(at, BLOCK_BYTES)
+        self.assertEqual(ring.free_extent(BLOCK_BYTES)[1], 0)
 
 
 class CrashTests(JournalTestCase):
@@ -557,6 +601,13 @@ class CorruptionTests(JournalTestCase):
         """If this failed, a corrupt fence would let a replay guess which entries are obsolete."""
         self.disk.replace_file(LogLayout(LAYOUT.log(2, "t-2")).fence, b"corrupt")
         self.assertEqual(Follower(self.disk, 3).replicas.groups[2].log.quarantine, self.node.sent[2][-1].end)
+
+    def test_an_earlier_quarantine_is_not_shortened(self):
+        """If this failed, a corrupt frame would make a quarantined replica forget how far its log had reached."""
+        far = Position(1, 99)
+        self.disk.replace_file(LogLayout(LAYOUT.log(2, "t-2")).quarantine, Quarantine(far).encode())
+        self.corrupt(1)
+        self.assertEqual(Follower(self.disk, 3).replicas.groups[2].log.quarantine, far)
 
 
 class DiskSpaceTests(JournalTestCase):

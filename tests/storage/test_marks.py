@@ -195,3 +195,11 @@ class MarksTests(SynchronousTestCase):
         self.marks.of(1).move(Position(1, 1))
         self.disk.fail = lambda kind: None
         self.assertIsNone(self.marks.read(1))
+
+    def test_moved_marks_keep_their_neighbours(self):
+        """If this failed, writing the marks of busy logs would erase those of the idle logs between them."""
+        self.marks.write(2, 1, Position(1, 2))
+        for group in (3, 1, 500):
+            self.marks.move(group, 1, Position(1, group))
+        self.marks.write_moved()
+        self.assertEqual([self.marks.read(group)[1].offset for group in (1, 2, 3, 500)], [1, 2, 3, 500])

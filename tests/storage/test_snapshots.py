@@ -82,3 +82,9 @@ class SnapshotTests(SynchronousTestCase):
         for offset in range(1, 161):
             self.snapshots.save(Position(1, offset), b"state", Position(1, offset))
         self.assertLessEqual(self.disk.operations["sync"], 160 // FIRM_EVERY + 1)
+
+    def test_the_oldest_offset_is_that_of_the_older_file(self):
+        """If this failed, a cleaner would remove records that a start from the older snapshot needs."""
+        for offset in (5, 9):
+            self.snapshots.save(Position(1, offset), b"state")
+            self.assertEqual(self.snapshots.oldest_offset(), 5)

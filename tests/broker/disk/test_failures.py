@@ -11,7 +11,7 @@ from nebula.broker.disk.commit import FileThread, GroupCommit
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.slow_syncs import SlowSyncs
-from nebula.broker.disk.space import retry_if_disk_full
+from nebula.broker.disk.space import Space, retry_if_disk_full
 from nebula.broker.disk.system import SYNCFS_FROM_FILES
 from nebula.storage.disk import Directory
 from tests.broker.disk.recording import RecordingSystem
@@ -137,3 +137,58 @@ class FailureTests(SynchronousTestCase):
         self.addCleanup(directory.release)
         directory.stop()
         self.assertEqual(self.system.thread.return_value.stop.call_count, self.system.thread.call_count)
+
+    def test_a_round_in_place_syncs_every_file(self):
+        """If this failed, only one of the logs of a round would be durable when all are acknowledged."""
+        other = self.enterContext(closing(self.disk.open(self.root + "/g", create=True)))
+        GroupCommit(None, system=self.system).request([self.file, other], 1, Mock())
+        self.assertEqual([self.system.has_synced(each.path) for each in (self.file, other)], [True, True])
+
+    def test_a_later_sync_in_place_clears_no_failure(self):
+        """If this failed, a sync after a failed one would acknowledge writes that the kernel has dropped."""
+        commit = GroupCommit(None, system=self.system)
+        for error in (self.error, None):
+            commit.synced_in_place([(0.001, 1)], error)
+        self.assertIs(commit.failed, self.error)
+
+    def test_each_change_is_synced_before_the_descriptor_is_closed(self):
+        """If this failed, a truncation or an allocation of an evicted file would never be synced."""
+        for change in ("truncate", "prepare"):
+            file = self.disk.open(f"{self.root}/{change}", create=True)
+            getattr(file, change)(10)
+            file.park()
+            self.assertTrue(self.system.has_synced(file.path), change)
+
+    def test_a_shared_sync_follows_an_error_and_reports_its_own(self):
+        """If this failed, files whose syncs were postponed would count as durable without a successful sync."""
+        self.system.syncfs = lambda _fd: Mock(side_effect=self.error)
+        with self.assertRaises(OSError), self.disk.together(self.root):
+            self.file.sync()
+            with self.disk.together(self.root):
+                raise ValueError
+
+    def test_a_leftover_temporary_file_is_replaced_whole(self):
+        """If this failed, a small file would end with bytes of an interrupted earlier replacement."""
+        self.disk.replace_file(self.file.path + ".tmp", b"a longer leftover")
+        self.disk.replace_file(self.file.path, b"new")
+        self.assertEqual(self.disk.read_file(self.file.path), b"new")
+
+    def test_a_failing_disk_is_not_taken_for_a_full_one(self):
+        """If this failed, a node would wait for free space on a disk that has failed."""
+        space, full = Space(self.disk, self.root, ballast=1, room=1), OSError(errno.ENOSPC, "full")
+        space.ran_out()
+        for call, errors in ((space.hold, []), (space.tick, []), (space.begin, [full])):
+            self.system.files.posix_fallocate = Mock(side_effect=[*errors, self.error])
+            self.assertIs(self.assertRaises(OSError, call), self.error)
+
+    def test_a_stuck_sync_of_either_kind_is_a_stall(self):
+        """If this failed, a node whose disk hangs would be reported as healthy."""
+        self.system.thread = Mock()
+        for kind in ("log_syncs", "ballot_syncs"):
+            self.system.monotonic = now = Mock(return_value=0.0)
+            directory = DataDirectory(f"{self.root}/{kind}", 0, None, self.fail, self.system)
+            self.addCleanup(directory.release)
+            getattr(directory, kind).request([Directory(self.disk, self.root)], 1 << 30, self.fail)
+            for seconds in (0.9, 1.0):
+                now.return_value = seconds
+                self.assertEqual((directory.sync_age_s, directory.is_stalled()), (seconds, seconds == 1.0))

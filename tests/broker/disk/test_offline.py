@@ -119,3 +119,13 @@ class OfflineTests(SynchronousTestCase):
         self.assertRaises(NotALog, find_partitions, path)
         self.disk.inode(self.path + "/start").flip(20, 0)
         self.assertRaises(NotALog, self.read)
+
+    def test_the_furthest_evidence_of_this_generation_counts(self):
+        """If this failed, an old checkpoint would hide corruption, or a former log's mark would invent it."""
+        self.write("p")
+        self.log.checkpoint()
+        self.write("p")
+        self.corrupt(1)
+        for generation, count in ((1, 1), (2, 0)):
+            self.marks.write(1, generation, self.log.end())
+            self.assertEqual((self.read(), len(self.files.corruptions)), ({0: ""}, count))

@@ -12,7 +12,9 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.confirmation import DormantReads
+from nebula.broker.replicas.appends import ReplicasLost
+from nebula.broker.replicas.confirmation import DormantReads, UnconfirmedLeaders
+from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.host import HAND_OVER_S
 from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.broker.replicas.tail_reader import TailReader
@@ -22,6 +24,7 @@ from nebula.raft import messages as m
 from nebula.records.batch import read_header, stamp
 from nebula.records.control import TransactionEnd, end_batch, term_marker
 from nebula.records.entries import Run
+from nebula.records.record import build_batch
 from nebula.storage import CorruptLog, NebulaLog
 from tests.broker.replicas.test_pauses import N1, N2, N3, Three
 from tests.broker.replicas.test_replica import batch
@@ -175,6 +178,77 @@ class LeaderTests(SynchronousTestCase):
         self.hear(N2, m.Append(2, Position(1, 0), Run(chunks, Position(2, 1), sum(map(len, chunks))), START, 0))
         self.assertEqual(self.replica.producers.state.check(read_header(batch(0))).base_offset, 0)
 
+    def test_only_the_committed_strict_write_is_reported_as_lost(self):
+        """If this failed, a write that three replicas have would fail, or an uncommitted one be called committed."""
+        self.replica.min_durable = 3
+        on_three, on_two, on_one = (append(self.replica, sequence) for sequence in range(3))
+        self.hear(N3, m.AppendReply(1, Position(1, 1), 0))
+        self.replica.raft.lead.peers[N3].heard -= 5
+        self.acknowledge(2)
+        self.assertEqual(self.successResultOf(on_three), 0)
+        self.failureResultOf(on_two, ReplicasLost)
+        self.assertNoResult(on_one)
+
+    def test_a_stopped_leader_serves_nothing(self):
+        """If this failed, a deleted or broken replica would serve requests until its files are closed."""
+        self.replica.stopped = True
+        self.assertEqual((self.replica.leads, self.replica.elected, self.replica.serving), (False, False, False))
+        self.assertIsNone(self.node.drain.call_replica(self.replica, self.fail))
+
+    def test_a_doubted_leader_deletes_nothing(self):
+        """If this failed, a leader that may have been replaced during a pause would accept DeleteRecords."""
+        self.commit(1)
+        self.replica.doubted = True
+        self.assertRaises(NotLeading, self.replica.delete_records, 1)
+
+    def test_the_log_start_and_compaction_end_at_the_commit(self):
+        """If this failed, uncommitted records would count as deleted or as compacted."""
+        self.commit(1)
+        uncommitted = append(self.replica, 1)
+        self.hear(N2, m.Heartbeat(2, START, 0, start=2, settled=2))
+        self.failureResultOf(uncommitted, NotLeading)
+        self.assertEqual((self.replica.log_start, self.replica.compacted), (1, 1))
+
+    def test_a_commit_that_the_full_disk_lacks_is_not_served(self):
+        """If this failed, a leader would acknowledge and offer a record that it cannot read."""
+        done = append(self.replica, 0)
+        self.patch(self.node.drain.space, "full", True)
+        self.acknowledge(1)
+        self.hear(N3, m.AppendReply(1, Position(1, 1), 0))
+        self.assertEqual((self.replica.commit.offset, self.replica.high_watermark), (1, 0))
+        self.assertNoResult(done)
+
+    def test_each_open_request_keeps_the_group_awake(self):
+        """If this failed, a group would become dormant while a read or a deletion waits for it."""
+        for request in (
+            lambda: self.replica.confirmed(),
+            lambda: self.replica.delete_records(0),
+            lambda: self.replica.follow_start(1),
+        ):
+            self.setUp()
+            self.commit(1)
+            self.assertFalse(self.replica.busy)
+            request()
+            self.assertTrue(self.replica.busy)
+
+    def test_a_follower_that_has_the_commit_has_caught_up(self):
+        """If this failed, a follower that lacks one committed record could become a voter."""
+        self.commit(2)
+        for offset in (1, 2):
+            self.hear(N3, m.AppendReply(1, Position(1, offset), 0))
+            self.assertEqual(self.replica.members.has_caught_up(N3), offset == 2)
+
+    def test_a_confirmation_fails_if_the_leader_returns_in_a_later_term(self):
+        """If this failed, requests of one leadership would be completed by the next."""
+        done = self.replica.confirmed()
+        self.node.run()
+        raft = self.replica.raft
+        raft.change(raft.voters, (), in_marker=True)
+        raft.ballot_persisted(raft.ballot)
+        self.hear(N2, m.VoteReply(2, True))
+        self.assertTrue(self.replica.leads)
+        self.failureResultOf(done, NotLeading)
+
 
 class DurabilityTests(SynchronousTestCase):
     def test_acknowledged_records_survive_a_power_cut(self):
@@ -291,6 +365,67 @@ class LifeCycleTests(SynchronousTestCase):
             batches, found = reader.take(first, count, max_bytes, below)
             self.assertEqual(([read_header(each).base_offset for each in batches], found), ([*range(first, end)], end))
 
+    def test_a_sweep_finds_logs_that_are_not_open(self):
+        """If this failed, the files of a topic that was deleted while the node was down would stay."""
+        for group in (2, 11):
+            self.node.open(group)
+        self.replicas.close()
+        replicas = ManualHost(self.node.disk).replicas
+        replicas.sweep({11}, 12)
+        self.assertEqual(replicas.held(), [11])
+
+    def test_a_late_failure_spares_the_reopened_replica(self):
+        """If this failed, the failure of a deleted replica would stop its successor in the same group."""
+        self.replicas.delete(1)
+        successor = self.replicas.open(1, "t-0", (), None, 1 << 20)
+        self.replicas.give_up(self.replica, InvariantBroken("late"))
+        self.assertEqual((self.replicas.groups, self.replicas.count_corrupt()), ({1: successor}, 0))
+
+    def test_a_full_disk_stops_only_new_logs_and_records(self):
+        """If this failed, a full disk would close existing logs, or keep the controller from deleting topics."""
+        controller = self.node.open(CONTROLLER)
+        self.patch(self.node.drain.space, "full", True)
+        done = append(controller, 0)
+        self.node.run()
+        self.successResultOf(done)
+        self.assertEqual(
+            [self.replicas.try_open(group, "t-0", (ME,), None, 1000) for group in (1, 2)], [self.replica, None]
+        )
+        self.assertEqual(self.replicas.without_room, {2})
+        self.node.drain.space.full = False
+        self.replicas.try_open(2, "t-0", (ME,), None, 1000)
+        self.assertEqual(self.replicas.without_room, set())
+
+    def test_a_restart_keeps_the_vote(self):
+        """If this failed, a restarted replica could vote twice in one term."""
+        self.node.ballots.append([(2, 5, N2)])
+        ballot = ManualHost(self.node.disk).replicas.open(2, "u-0", (ME, N2, N3), None, 1000, term=3).raft.ballot
+        self.assertEqual((ballot.term, ballot.voted_for), (5, N2))
+
+    def test_producer_state_is_not_saved_ahead_of_the_log(self):
+        """If this failed, a snapshot would make a retry of an unwritten batch look like a duplicate."""
+        append(self.replica, 0)
+        self.assertIsNone(self.replica.producers.encode())
+        self.node.run()
+        self.assertIsNotNone(self.replica.producers.encode())
+
+    def test_internal_topics_take_no_shortcut(self):
+        """If this failed, clients could write internal topics, or schedules without their checks."""
+        for group, name in enumerate(("u", "__consumer_offsets", "__schedules.t"), 2):
+            admission = self.node.open(group, place=TopicPartition(name, 0)).admit({})
+            self.assertEqual((admission.plain, bool(admission.check_schedules)), (name == "u", name == "__schedules.t"))
+
+    def test_a_tail_reader_refuses_markers_and_parts_of_batches(self):
+        """If this failed, a share group would get a control batch, or a batch that crosses its limit."""
+        pair = build_batch([(None, b"v", (), 0)] * 2)
+        self.replica.append(pair, read_header(pair))
+        self.replica.appends.end_transaction(end_batch(7, 0, TransactionEnd(True, 0), 0), Mock())
+        self.node.run()
+        reader = TailReader(self.replica)
+        self.assertEqual(
+            [reader.take(first, 1, 999, below)[1] for first, below in ((0, 3), (1, 1), (0, 1), (2, 3))], [2, 1, 0, 2]
+        )
+
 
 class DormantReadTests(SynchronousTestCase):
     """A dormant leader of five voters."""
@@ -335,3 +470,41 @@ class RequestedMarkerTests(SynchronousTestCase):
             markers.request(1, b"", done, declined)
             markers.settle((markers.take()[0][0], is_committed))
             self.assertEqual((done.called, declined.called, markers.take()), (is_committed, not is_committed, []))
+
+
+class DoubtedLeaderTests(SynchronousTestCase):
+    def setUp(self):
+        self.now, self.reached, self.confirmation = 0.0, False, Deferred()
+        self.replica = Three().elect()
+        presence = SimpleNamespace(reaches_majority=lambda *_: self.reached)
+        self.leaders = UnconfirmedLeaders(presence, lambda _replica: self.confirmation, Mock(), lambda: self.now, 2.0)
+        self.leaders.doubt([self.replica])
+
+    def test_it_steps_down_in_time_without_a_majority(self):
+        """If this failed, repeated pauses would keep an isolated leader in office."""
+        for now, leads in ((1.9, True), (2.0, False)):
+            self.now = now
+            self.leaders.doubt([self.replica])
+            self.leaders.tick()
+            self.assertEqual((self.replica.leads, self.replica.doubted), (leads, True))
+
+    def test_only_the_confirmation_ends_the_doubt(self):
+        """If this failed, a leader would serve reads as soon as it has connections to its followers."""
+        self.reached = True
+        self.leaders.tick()
+        self.assertTrue(self.replica.doubted)
+        self.confirmation.callback(None)
+        self.assertFalse(self.replica.doubted)
+
+    def test_a_leader_that_is_no_voter_does_not_count_itself(self):
+        """If this failed, a leader that is being removed would confirm a read with half of the voters."""
+        replica, turns = Mock(raft=SimpleNamespace(voters=(N2, N3))), []
+        answers = {N2: Deferred(), N3: Deferred()}
+        done = DormantReads(
+            SimpleNamespace(me=N1), Mock(), float, turns.append, lambda voter, _: answers[voter]
+        ).confirmed(replica)
+        turns.pop()()
+        for answer in answers.values():
+            self.assertNoResult(done)
+            answer.callback([])
+        self.successResultOf(done)

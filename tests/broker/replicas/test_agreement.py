@@ -6,14 +6,17 @@ from types import SimpleNamespace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.calls import announce_steady, propose_dormancy
+from nebula.broker.replicas.calls import announce_resignations, announce_steady, confirm_leaderships, propose_dormancy
+from nebula.cluster.producers import ProducerState
 from nebula.model import START, Position, Voter
 from nebula.raft import messages as m
+from nebula.records.batch import read_header
 from nebula.records.control import term_marker
 from nebula.records.entries import Run, StartRecord
 from nebula.storage import NotLocal
 from tests.broker.replicas.test_overtaken import data
 from tests.broker.replicas.test_pauses import N2, N3, Three
+from tests.broker.replicas.test_transactions import record
 
 TIER = "quick"
 
@@ -87,3 +90,29 @@ class AgreementTests(SynchronousTestCase):
             self.failureResultOf(Deferred.fromCoroutine(read), NotLocal)
         replica.tier = SimpleNamespace(read=lambda *_: "cold")
         self.assertEqual((replica.batches_at(8, 1, 9), replica.batches_at(9, 1, 9).chunks), ("cold", []))
+
+    def test_only_the_leader_resigns_or_confirms(self):
+        """If this failed, a follower would confirm a leadership, or another node could depose the leader."""
+        self.assertTrue(self.is_steady())
+        self.assertEqual(self.ask(confirm_leaderships, [(1, 2), (9, 2)], False), [(1, 2), (9, 2)])
+        for sender, term, leader in ((N3, 2, N2), (N2, 3, N2), (N2, 2, None)):
+            self.ask(announce_resignations, sender, [(1, term)])
+            self.assertEqual(self.replica.leader, leader)
+
+    def test_a_stopped_replica_confirms_nothing(self):
+        """If this failed, a broken replica would count toward the majority that confirms a read."""
+        self.replica.stopped = True
+        self.assertFalse(self.is_steady())
+
+    def test_an_installed_start_brings_its_producers(self):
+        """If this failed, a replica that starts over would forget open transactions, and accept duplicates."""
+        state = ProducerState()
+        state.append(read_header(record(7, 0)), Position(2, 5))
+        self.node.hear(
+            N2,
+            m.Install(2, StartRecord(Position(2, 9), ((2, 0),), self.replica.members.voters, (), state.encode(), b"")),
+        )
+        self.node.run()
+        self.assertEqual(
+            (self.replica.producers.state.transactions.open, self.replica.had_open_transactions), ({7: 4}, True)
+        )

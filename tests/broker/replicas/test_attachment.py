@@ -13,7 +13,7 @@ from nebula import native
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.network.transport import FramedProtocol
-from nebula.broker.replicas.attached_replicas import ONLY_SUBMISSIONS
+from nebula.broker.replicas.attached_replicas import ONLY_SUBMISSIONS, FastPathTopic
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import START, InvariantBroken, Position, TopicPartition
 from nebula.native import boundary
@@ -26,6 +26,7 @@ from nebula.native.boundary import (
     Released,
     WaitReport,
 )
+from nebula.native.reference import BEGIN, TRANSACTION_EVENT
 from nebula.raft import Ballot
 from nebula.raft import messages as m
 from nebula.records.control import term_marker
@@ -34,6 +35,7 @@ from nebula.storage.journal_format import ENTRY
 from tests.broker.disk.recording import RecordingSystem
 from tests.broker.replicas.test_overtaken import data
 from tests.broker.replicas.test_pauses import N1, N2, N3, Three
+from tests.broker.replicas.test_transactions import finish, record, write
 from tests.support.simulator.host import ManualHost
 
 TIER = "quick"
@@ -215,6 +217,45 @@ class AttachingTests(AttachmentCase):
             (client.take_back, self.partitions.led, self.extension.set_unreadable.called), (None, {}, True)
         )
 
+    def test_configs_that_only_python_enforces(self):
+        """If this failed, the fast path would accept records for a closed topic, or without their schema check."""
+        for name in ("nebula.restoring", "nebula.mirror.fenced", "confluent.value.schema.validation"):
+            self.topic.configs = {"retention.ms": "1", name: "true"}
+            self.partitions.check_topics()
+            self.assertEqual(self.attach().admission, ONLY_SUBMISSIONS)
+
+    def test_timestamp_rules_reach_the_extension(self):
+        """If this failed, the fast path would accept other timestamps than Python."""
+        self.topic.configs = {
+            "message.timestamp.before.max.ms": "5",
+            "message.timestamp.after.max.ms": "7",
+            "message.timestamp.type": "LogAppendTime",
+        }
+        self.assertEqual(self.attach().admission[1:], (5, 7, False, True))
+
+    def test_each_change_of_a_topic_is_noticed(self):
+        """If this failed, the fast path would go on with the partitions of a topic that has changed."""
+        known = FastPathTopic.of(self.topic)
+        for change in ({}, {"topic_id": "new"}, {"configs": {"a": "b"}}, {"partitions": self.topic.partitions * 2}):
+            self.assertEqual(known.describes(SimpleNamespace(**vars(self.topic) | change)), not change)
+
+    def test_transactions_reach_the_extension(self):
+        """If this failed, the fast path would serve open or aborted transactions to read_committed consumers."""
+        write(self.replica, record(7, 0))
+        finish(self.replica, 7, committed=False)
+        write(self.replica, record(8, 0))
+        self.acknowledge(4)
+        self.partitions.make_readable(self.replica)
+        _segment, _commit, unstable, aborted_end = self.extension.set_readable.call_args.args[1]
+        self.assertEqual(([each[:2] for each in unstable], aborted_end), ([(8, 3)], 3))
+
+    def test_an_unsynced_record_is_not_reported_as_persisted(self):
+        """If this failed, the fast path would count this node toward the majority before its sync."""
+        self.node.request = Mock()
+        self.node.publish().addErrback(lambda _closed: None)
+        self.node.run()
+        self.assertEqual((self.attach().persisted, self.extension.set_commit.call_args.args[4]), (1, 1))
+
 
 class ProgressTests(AttachmentCase):
     def test_python_syncs_what_the_extension_has_not(self):
@@ -326,6 +367,36 @@ class ProgressTests(AttachmentCase):
         self.extension.wait.side_effect = ValueError
         self.assertRaises(ValueError, self.wait)
         self.assertEqual((len(self.flushLoggedErrors(ValueError)), self.fast_path.stopped), (1, True))
+
+    def test_a_marker_that_python_takes_over_waits_for_its_commit(self):
+        """If this failed, a transaction would complete before a majority has its marker, or never."""
+        self.attach()
+        done = Mock()
+        self.partitions.markers.request(1, b"", done, self.fail)
+        self.append(persisted=2, replies=[], awaited_markers=[(0, 2)])
+        self.acknowledge(1)
+        done.assert_not_called()
+        self.acknowledge(2)
+        done.assert_called_once_with(-1, None)
+
+    def test_writes_are_known_before_their_progress_is_applied(self):
+        """If this failed, a segment that the extension has written would be closed or checkpointed without a sync."""
+        self.attach()
+        file = self.replica.log.chain.active.file
+        file.sync()
+        self.extension.take_progress.return_value = zeros(PartitionProgress, end_offset=1, persisted=1, commit=1)
+        for attribute in ("raft", "log", "producers"):
+            self.wait(changed=[1], appended=[1])
+            self.fast_path.report_progress()
+            self.assertEqual((file.clean, len(self.node.drain.journal.live_segments(1))), (False, 1))
+            getattr(self.replica, attribute)
+            self.assertIsNone(self.replica.take_progress, attribute)
+
+    def test_transactions_that_the_extension_begins(self):
+        """If this failed, Python would serve the records of a known producer's open transaction as stable."""
+        self.attach()
+        self.append(persisted=2, commit=2, transaction_events=TRANSACTION_EVENT.pack(7, 1, 0, BEGIN))
+        self.assertEqual(self.replica.producers.last_stable(2), 1)
 
 
 class DetachingTests(AttachmentCase):

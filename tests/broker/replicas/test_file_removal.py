@@ -163,3 +163,12 @@ class FileRemovalTests(SynchronousTestCase):
         for _ in range(3):
             node.tick()
         self.assertEqual(self.left(), 0)
+
+    def test_a_failed_deletion_keeps_the_ballots(self):
+        """If this failed, a log that could not be deleted would come back without its votes."""
+        background = ByHand()
+        node = ManualHost(self.disk, background=background)
+        node.replicas.delete(1)
+        node.replicas.forget([1])
+        self.assertRaises(OSError, background.queue.pop().done, OSError("failed"))
+        self.assertIn(1, node.ballots.ballots)

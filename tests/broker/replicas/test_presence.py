@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.replicas.environment import counts_as_member
+from nebula.model import Voter
 from tests.support.simulator.host import ManualHost
 
 TIER = "quick"
@@ -63,3 +65,27 @@ class PresenceTests(SynchronousTestCase):
     def test_a_stranger(self) -> None:
         """Broken: a node that never said anything is listed to clients."""
         self.assertFalse(self.presence.there("n9"))
+
+    def test_a_majority_needs_connected_voters_that_are_heard(self):
+        """If this failed, a leader would count a silent or disconnected node, or take half for a majority."""
+        voters = [Voter(f"n{number}", "i") for number in range(1, 6)]
+        self.host.connected = lambda voter: voter.node in ("n2", "n3")
+        self.presence.died("n3")
+        self.assertEqual(
+            [self.presence.reaches_majority(voters[0], voters[:size]) for size in (1, 2, 3, 4, 5)],
+            [True, True, True, False, False],
+        )
+        self.assertFalse(self.presence.reaches_majority(voters[0], voters[1:4]))
+
+    def test_whom_a_hello_names_as_a_member(self):
+        """If this failed, a node would take a stranger's hello for proof that it belongs to that cluster."""
+        hello = {"cluster": "c", "node": "n2", "voters": [], "members": ["n1", "n2"]}
+        for change in (
+            {},
+            {"cluster": ""},
+            {"node": "n1"},
+            {"members": "n1"},
+            {"members": ["n10"]},
+            {"voters": [["n2", "i"]]},
+        ):
+            self.assertEqual(counts_as_member(hello | change, "n1"), not change, change)

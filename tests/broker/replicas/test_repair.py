@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -170,3 +172,18 @@ class RepairsTests(SynchronousTestCase):
         """If this failed, a replica with a broken invariant would come back as if nothing had been."""
         self.replicas.give_up(self.replica, InvariantBroken("by this test"))
         self.assertEqual(len(self.repairs), 0)
+
+    def test_only_a_successful_survey_reopens_the_replica(self):
+        """If this failed, an unchecked log would be opened, or a temporary error would end its repair."""
+        for error, reopened, retried in (
+            (None, True, False),
+            (OSError(), False, True),
+            (CorruptLog("rot"), False, False),
+        ):
+            jobs, reopen = Mock(), Mock()
+            repairs = Repairs(jobs, self.disk, self.clock.callLater, reopen)
+            repairs.begin(1, "t-0", PATH, None)
+            self.clock.advance(FIRST_S)
+            jobs.run.call_args.args[1](None, error)
+            self.assertEqual((reopen.called, 1 in repairs), (reopened, retried))
+            repairs.stop()

@@ -241,6 +241,20 @@ class LifeTests(SynchronousTestCase):
         here.node.run()
         self.assertEqual((stable(replica), aborted(replica)), (replica.high_watermark, [(7, 0)]))
 
+    def test_expiry_keeps_the_aborted_transactions_of_the_log(self):
+        """If this failed, read_committed consumers would get aborted records after producers have expired."""
+        node = ManualHost()
+        replica = node.open(1)
+        for producer in (7, 8):
+            write(replica, record(producer, 0))
+            finish(replica, producer, committed=False)
+        node.run()
+        replica.begin_at(replica.log.start(), 2, b"", b"")
+        for now, known in ((0, {7, 8}), (9, {7, 8}), (10, set())):
+            replica.producers.expire(now, 10, high=3)
+            self.assertEqual((aborted(replica), replica.producers.state.numbers()), ([(8, 2)], known))
+        self.assertEqual(replica.producers.last_stable(3), 2)
+
 
 class FollowerTests(SynchronousTestCase):
     """A replica that follows, leads, and follows again."""
