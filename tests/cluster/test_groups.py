@@ -237,7 +237,7 @@ class RefusalTests(Story):
 
     def test_a_simple_consumer(self) -> None:
         """Broken: a client that assigns for itself cannot keep offsets (gotcha 30)."""
-        self.group.check_commit("", None, -1, self.now)
+        self.assertEqual(refusal(self.group.check_commit, "", None, -1, self.now), errors.NONE)
 
     def test_sessions_and_sizes(self) -> None:
         """Broken: one client makes a group that lives for ever, or of a million members."""

@@ -28,6 +28,13 @@ def racks_of(replicas: tuple[str, ...] | list[str], racks: dict[str, str]) -> se
 class RackTests(SynchronousTestCase):
     """Six nodes."""
 
+    def test_replicas_use_as_many_racks_as_possible(self) -> None:
+        """If this failed, the loss of one rack would take more replicas than necessary."""
+        for rf in range(1, 7):
+            spreads = {(len(set(each)), len(racks_of(each, RACKS))) for each in place(NODES, 12, rf, {}, RACKS)}
+            self.assertEqual(spreads, {(rf, min(rf, 3))})
+
+    @in_tier("gate")
     @given(PAIRS, st.integers(1, 6), st.integers(1, 12))
     def test_new_topics(self, racks: dict[str, str], rf: int, partitions: int) -> None:
         """If this failed, the loss of one rack could take all replicas of a partition though there are others."""

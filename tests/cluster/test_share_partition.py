@@ -295,16 +295,27 @@ class TestDelays(SynchronousTestCase):
 class TestAtRandom(SynchronousTestCase):
     """Beside a model that has one row for each record."""
 
-    def test_model(self) -> None:
+    def test_model_with_few_seeds(self) -> None:
         """Spans would be split or joined wrongly, and a record would be lost or given out twice."""
-        for seed in range(30):
+        self.test_model(8)
+
+    @in_tier("gate")
+    def test_model(self, seeds=30) -> None:
+        """Spans would be split or joined wrongly, and a record would be lost or given out twice."""
+        for seed in range(seeds):
             _RandomRun(random.Random(seed)).go(120)
 
-    def test_number_of_spans_is_bounded(self) -> None:
+    def test_number_of_spans_is_bounded_with_few_seeds(self) -> None:
+        """If this failed, the state would grow with each job or transaction marker that passes an unfinished job,
+        or rejected jobs would stop the partition."""
+        self.test_number_of_spans_is_bounded(3)
+
+    @in_tier("gate")
+    def test_number_of_spans_is_bounded(self, seeds=20) -> None:
         """If this failed, the state would grow with each job or transaction marker that passes an unfinished job,
         or rejected jobs would stop the partition."""
         settling = AcknowledgeType.ACCEPT, AcknowledgeType.REJECT, AcknowledgeType.GAP
-        for seed in range(20):
+        for seed in range(seeds):
             rng, partition, unfinished = random.Random(seed), SharePartition(0), 0
             settings = rng.choice((SETTINGS, LETTERS))
             for _ in range(200):

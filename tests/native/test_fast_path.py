@@ -32,6 +32,7 @@ from tests.native.model import take
 from tests.native.publishes import NOW, TOPICS, WRAPPING, Producer, open_runs, stream
 from tests.native.test_functions import compiled_extension, some_run
 from tests.support.apis import Api
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -135,10 +136,15 @@ class FastPathTests(SynchronousTestCase):
         self.assertEqual(boundary.mismatches(declared), [])
         self.assertEqual(boundary.mismatches(declared.replace("bio_in bio_out", "bio_out bio_in")), ["Endpoint"])
 
-    def test_publishes(self) -> None:
+    def test_publishes_with_few_seeds(self) -> None:
         """If this failed, a node with the fast path would store or respond something else than one without."""
-        accepted = sum(compare_publishes(compiled_extension(), random.Random(seed)) for seed in range(300))
-        self.assertGreater(accepted, 300)
+        self.test_publishes(100)
+
+    @in_tier("gate")
+    def test_publishes(self, seeds=300) -> None:
+        """If this failed, a node with the fast path would store or respond something else than one without."""
+        accepted = sum(compare_publishes(compiled_extension(), random.Random(seed)) for seed in range(seeds))
+        self.assertGreater(accepted, seeds)
 
     def test_hundreds_of_partitions(self) -> None:
         """If this failed, a produce request for many partitions would go to Python, and detach them all."""

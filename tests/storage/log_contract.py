@@ -168,7 +168,7 @@ class LogContract(SynchronousTestCase):
 
     def test_truncate(self) -> None:
         """Broken: what a newer leader replaced comes back; or what it kept goes too."""
-        for keep in range(1, 24):
+        for keep in (1, 2, 3, 4, 5, 12, 13, 14, 15, 16, 23):  # around the first roll, the term markers and the end
             log = self.make()
             entries = self.story(log)
             place = entries[keep - 1].end

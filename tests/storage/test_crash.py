@@ -220,11 +220,13 @@ class TornTailTests(SynchronousTestCase):
         """If this failed, a torn batch would move an offset, or take whole batches with it."""
         disk = StoppableDisk()
         log = create(disk, 1 << 20)
-        entries = fill(log, 4)
+        entries = fill(log, 3, size=10)
         size = len(joined(entries))
         last = len(entries[-1].data)
         for cut in range(size - last, size):
-            disk.open(disk.files()[0]).truncate(cut)
+            file = disk.open(disk.files()[0])
+            file.pwritev([entries[-1].data], size - last)  # the previous recovery has removed it
+            file.truncate(cut)
             (disk._seen.pop(f"{PATH}/checkpoint", None), disk._durable.pop(f"{PATH}/checkpoint", None))
             after = reopen(disk, 1 << 20)
             self.assertEqual((after.end(), content(after)), (entries[-2].end, joined(entries[:-1])))

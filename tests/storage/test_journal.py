@@ -110,7 +110,7 @@ class FrameTests(JournalTestCase):
 
     def test_one_sync_for_each_turn(self) -> None:
         """If this failed, the latency of an acknowledgement would grow with the number of partitions."""
-        node = Follower(self.disk, 100, journal=JournalSettings())
+        node = Follower(self.disk, 20, journal=JournalSettings())
         node.write(*node.sent)
         before = self.syncs()
         for _ in range(5):

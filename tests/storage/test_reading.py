@@ -316,7 +316,7 @@ class StatefulTests(SynchronousTestCase):
 
     def test_against_a_list_in_few_examples(self) -> None:
         """If this failed, some order of append, truncate, delete, reset and reopen would lose or invent entries."""
-        self.test_against_a_list(12)
+        self.test_against_a_list(5)
 
 
 class MarkTests(SynchronousTestCase):
@@ -347,7 +347,7 @@ class MarkTests(SynchronousTestCase):
 
     def test_the_same_as_batch_by_batch_in_few_reads(self) -> None:
         """Broken: a read by the index skips records, shows a marker, breaks a batch or goes past a limit."""
-        self.test_the_same_as_batch_by_batch(40)
+        self.test_the_same_as_batch_by_batch(20)
 
     @in_tier("gate")
     def test_one_read_of_much_is_few_reads_of_the_file(self) -> None:

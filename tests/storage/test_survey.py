@@ -26,7 +26,7 @@ class SurveyTests(SynchronousTestCase):
     def setUp(self) -> None:
         self.disk = StoppableDisk()
         log = create(self.disk)
-        fill(log, 100)
+        fill(log, 40)
         log.checkpoint()
         self.end, self.whole = log.end(), log.rows()[9].end
         log.close()

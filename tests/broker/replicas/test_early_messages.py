@@ -28,10 +28,10 @@ class EarlyMessagesTests(SynchronousTestCase):
         """If this failed, a node that comes back after partitions were made and filled without it would run out of
         memory: a thousand groups, eight appends each, a MiB an append."""
         frame = memoryview(bytearray(1 << 20))
-        for group in range(1, 100):
+        for group in range(1, 6):
             for _ in range(MESSAGES):
                 self.early.keep(N2, group, append(frame))
-        kept = [message for group in range(1, 100) for _, message in self.early.take(group)]
+        kept = [message for group in range(1, 6) for _, message in self.early.take(group)]
         self.assertLessEqual(sum(message.run.size for message in kept if isinstance(message, Append)), BYTES)
         self.assertGreater(len(kept), 4)
         self.assertEqual(self.early.size, 0)

@@ -12,7 +12,7 @@ from nebula.broker.replicas import election_queue, steady
 from nebula.broker.replicas.activity import RECENT_S
 from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.steady import AUDIT_S, CHECKS_PER_S, SteadyGroups
+from nebula.broker.replicas.steady import CHECKS_PER_S, SteadyGroups
 from nebula.levels import FOURTH, STEADY_GROUPS
 from nebula.model import DecodeError, NotLeading, Position
 from nebula.raft import Ballot
@@ -345,10 +345,14 @@ class LeaderFaultTests(SteadyCase):
 class AuditTests(SteadyCase):
     """Faults that nothing else reports."""
 
+    def setUp(self) -> None:
+        self.patch(steady, "AUDIT_S", 10.0)
+        super().setUp()
+
     def test_a_leader_that_is_gone_unnoticed(self) -> None:
         """If this failed, a fault that we do not know yet could leave a partition without a leader for ever."""
         del self.n1.replicas.groups[1]
-        self.world.run(AUDIT_S - 5)
+        self.world.run(steady.AUDIT_S - 5)
         self.assertFalse(self.has_new_leader())
         self.seconds_until(self.has_new_leader, 10)
 
@@ -356,7 +360,7 @@ class AuditTests(SteadyCase):
         """If this failed, an idle group could have one replica fewer for ever."""
         self.third.raft.become_follower(self.leader.term + 1, self.n2.me)
         self.patch(self.n3.dormancy.steady, "_audit", lambda _now: None)
-        self.world.run(AUDIT_S + 5)
+        self.world.run(steady.AUDIT_S + 5)
         self.assertEqual({(each.term, each.steady) for each in self.world.of(1)}, {(self.third.term, True)})
 
 
