@@ -5,6 +5,7 @@ A catcher has caught a mutant only if it exists, fails with the mutant, and pass
 
 from __future__ import annotations
 
+import gc
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
@@ -15,6 +16,7 @@ from typing import NamedTuple
 from unittest import TestCase, TestResult
 
 from twisted.trial.runner import TestLoader
+from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.model.scenarios import SCENARIOS
 from tests.raft.model.search import Search, Violation
@@ -24,12 +26,20 @@ from tests.raft.model.trace import script_of
 from tests.support.simulator.kinds import WORLDS
 from tests.support.tiers import tests_in
 
-UNKNOWN_NAME = re.compile(r"\b(NameError: |AttributeError: (?!'NoneType'))")
+UNKNOWN_NAME = re.compile(r"\b(NameError: |AttributeError: (?!'(NoneType|[a-z]+)' object))")
 """The failure of a mutant whose line uses a name that the product lacks. Such a mutant does not test its rule."""
 
 
 class InvalidCatch(AssertionError):
     """A catcher does not exist, or its failure shows nothing about the mutant."""
+
+
+class _GarbageCollection(SynchronousTestCase):
+    """Takes the errors that a case has logged or left in Deferreds. trial would blame the next test for them."""
+
+    def runTest(self) -> None:
+        gc.collect()
+        gc.freeze()  # the next collection scans only the next case's objects
 
 
 class Case(NamedTuple):
@@ -41,7 +51,9 @@ class Case(NamedTuple):
 
     def failure(self) -> str:
         """Run the case, and return how it failed; empty if it passed."""
-        return self.function(*self.arguments)
+        found = self.function(*self.arguments)
+        _GarbageCollection().run(TestResult())
+        return found
 
 
 failure_without_mutant = cache(Case.failure)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 from collections import Counter
 from unittest.mock import patch
 
+from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support import ROOT, tools
@@ -77,12 +79,18 @@ class CatcherTests(SynchronousTestCase):
         self.patch(tools, "declared_needs", None)
         self.assertRaisesRegex(InvalidCatch, "did not run", self.catcher(lambda test: tools.need("kcat")).catch)
 
+    def test_errors_of_an_earlier_case_do_not_count(self):
+        """If this failed, an error that one mutant leaves behind would count as catching the next."""
+        self.enterContext(patch.dict(WORLDS, leaking=lambda seed: fail(KeyError()).absent))
+        self.assertRaises(InvalidCatch, Seeds("leaking").catch)
+        self.assertEqual(self.catcher(lambda test: gc.collect()).catch(), "")
+
     def test_only_a_wrong_result_is_a_catch(self):
         """If this failed, a harmless mutant, or one that uses a renamed attribute, would count as caught."""
         catcher = self.catcher(lambda test: test.assertEqual(majority(3), 2))
         self.assertIn("1 != 2", catcher.catch(lambda: edited(majority, "+ 1", "+ 0")))
         self.assertEqual(catcher.catch(lambda: edited(majority, "+ 1", "+ 2 - 1")), "")
-        self.assertRaisesRegex(InvalidCatch, "outdated", catcher.catch, lambda: edited(majority, "+ 1", "+ voters.old"))
+        self.assertRaisesRegex(InvalidCatch, "outdated", catcher.catch, lambda: edited(majority, "+ 1", "+ Test.old"))
 
 
 def majority(voters):
