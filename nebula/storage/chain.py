@@ -636,19 +636,20 @@ class LogReader:
 
     # ── by time ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def offset_for_time(self, timestamp_ms: int) -> tuple[int, Offset] | None:
-        """(timestamp, offset) of the first record at or after `timestamp_ms` (gotcha 21)."""
-        for records in self._records_since(timestamp_ms):
+    def offset_for_time(self, timestamp_ms: int, first: Offset = 0) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the first record at or after both `timestamp_ms` and `first` (gotcha 21)."""
+        for records in self._records_since(timestamp_ms, first):
             for record in records:
                 if record.timestamp >= timestamp_ms:
                     return record.timestamp, record.offset
         return None
 
-    def _records_since(self, timestamp_ms: int) -> Iterator[list[Record]]:
+    def _records_since(self, timestamp_ms: int, first: Offset) -> Iterator[list[Record]]:
         """The records of each batch whose largest timestamp, according to its header, is at or after `timestamp_ms`."""
         start = self._outline.start
+        first = max(first, start.log_start)
         for number, segment in enumerate(self._chain.rows):
-            if 0 <= segment.newest_ms < timestamp_ms or segment.end.offset <= start.log_start:
+            if 0 <= segment.newest_ms < timestamp_ms or segment.end.offset <= first:
                 continue
             file, index = self._chain.view(number)
             mark = index.by_time(timestamp_ms)
@@ -657,13 +658,13 @@ class LogReader:
                 end = batch.end
                 if newest_of(batch) >= timestamp_ms and batch.end > start.position:
                     records = timed_records(read_batch(file, batch))
-                    yield [record for record in records if record.offset >= start.log_start]
+                    yield [record for record in records if record.offset >= first]
             if end != segment.end:
                 self._chain.report_corruption(f"the segment at {segment.base} is corrupt after {end}")
 
-    def max_timestamp(self) -> tuple[int, Offset] | None:
-        """(timestamp, offset) of the record with the largest timestamp."""
-        newest, start = -1, self._outline.start.log_start
+    def max_timestamp(self, first: Offset = 0) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the record with the largest timestamp, from the offset `first` on."""
+        newest, start = -1, max(first, self._outline.start.log_start)
         for number, segment in enumerate(self._chain.rows):
             if segment.base.offset >= start:
                 newest = max(newest, segment.newest_ms)
@@ -672,7 +673,7 @@ class LogReader:
                 newest = max(newest, max((newest_of(b) for b in batches if b.end.offset > start), default=-1))
         if newest < 0:
             return None
-        found = next(filter(None, self._records_since(newest)), [])  # a header may claim another time than its records
+        found = next(filter(None, self._records_since(newest, start)), [])  # a header may claim a wrong time
         return max(((r.timestamp, r.offset) for r in found), key=lambda row: (row[0], -row[1]), default=None)
 
 

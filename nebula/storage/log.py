@@ -257,13 +257,13 @@ class NebulaLog(Outlined):
         with the outcome of each transaction marker."""
         return self._reader.producers_from(offset)
 
-    def offset_for_time(self, timestamp_ms: int) -> tuple[int, Offset] | None:
-        """(timestamp, offset) of the first record at or after `timestamp_ms`."""
-        return self._reader.offset_for_time(timestamp_ms)
+    def offset_for_time(self, timestamp_ms: int, first: Offset = 0) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the first record at or after both `timestamp_ms` and the offset `first`."""
+        return self._reader.offset_for_time(timestamp_ms, first)
 
-    def max_timestamp(self) -> tuple[int, Offset] | None:
-        """(timestamp, offset) of the record with the largest timestamp."""
-        return self._reader.max_timestamp()
+    def max_timestamp(self, first: Offset = 0) -> tuple[int, Offset] | None:
+        """(timestamp, offset) of the record with the largest timestamp, from the offset `first` on."""
+        return self._reader.max_timestamp(first)
 
     def scrub(self, row: Segment) -> Generator[None, None, ScrubResult]:
         """Job: check a sealed segment for corruption (`scrub.scrub`)."""

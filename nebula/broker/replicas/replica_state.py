@@ -236,11 +236,13 @@ class ReplicaState:
         """(timestamp, offset) of the first record at or after `timestamp_ms`."""
         if self.has_cold_records:
             return await self._cold_tier().offset_for_time(timestamp_ms)
-        return self.log.offset_for_time(timestamp_ms)
+        return self.log.offset_for_time(timestamp_ms, self.log_start)  # the start on disk follows a deletion later
 
     async def max_timestamp(self) -> tuple[int, Offset] | None:
         """(timestamp, offset) of the record with the largest timestamp."""
-        return await self._cold_tier().max_timestamp() if self.has_cold_records else self.log.max_timestamp()
+        if self.has_cold_records:
+            return await self._cold_tier().max_timestamp()
+        return self.log.max_timestamp(self.log_start)
 
     def _cold_tier(self) -> Tier:
         if self.tier is None:

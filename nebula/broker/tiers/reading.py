@@ -215,7 +215,7 @@ class ColdReader(ABC):
         """
         replica = self.replica
         if self._is_after_cold(timestamp_ms):
-            return replica.log.offset_for_time(timestamp_ms)
+            return replica.log.offset_for_time(timestamp_ms, replica.log_start)
         if self._last_lookup[0] == timestamp_ms and self._last_lookup[1][1] >= replica.log_start:
             return self._last_lookup[1]
         searched = 0
@@ -228,7 +228,7 @@ class ColdReader(ABC):
             if objects.covered_until(searched) < candidate:
                 self._find(objects, objects.covered_until(searched))  # raises, because the record may be in the gap
             if listed is None or max(searched, candidate) >= self._local_start:
-                return replica.log.offset_for_time(timestamp_ms)
+                return replica.log.offset_for_time(timestamp_ms, replica.log_start)
             content = await self._load(max(searched, listed.name.end - 1))
             self._check_serving()
             searched = max(searched, replica.log_start)
@@ -240,7 +240,7 @@ class ColdReader(ABC):
 
     async def max_timestamp(self) -> tuple[int, Offset] | None:
         """(timestamp, offset) of the record with the largest timestamp, in both tiers."""
-        local = self.replica.log.max_timestamp()
+        local = self.replica.log.max_timestamp(self.replica.log_start)
         if local is not None and self._is_after_cold(local[0]):
             return local
         objects = await self.listed()
@@ -253,7 +253,7 @@ class ColdReader(ABC):
         if first is not None and first.name.newest_ms > max(newest_ms, self.replica.log.newest_ms - 1):
             newest_ms = max(newest_ms, (await self._load(start)).newest_from(start))  # a part of it is deleted
             self._check_serving()
-        local = self.replica.log.max_timestamp()
+        local = self.replica.log.max_timestamp(self.replica.log_start)
         if newest_ms < 0 or (local is not None and local[0] > newest_ms):
             return local
         return await self.offset_for_time(newest_ms) or local

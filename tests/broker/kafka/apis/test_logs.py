@@ -151,3 +151,16 @@ class LogDirectoryTests(LogTestCase):
         ):
             dirs = [{"path": path, "topics": [{"name": "t", "partitions": [index]}]}]
             self.assert_errors(self.ask("AlterReplicaLogDirs", dirs=dirs), code)
+
+
+class PendingDeletionTests(ApiTestCase):
+    """No cleaner runs here, so the log on disk still has the deleted records."""
+
+    def test_a_lookup_by_time_finds_the_first_remaining_record(self):
+        """If this failed, a consumer that seeks by time during a deletion would find no offset, and skip to the end."""
+        for timestamps in ((900,), (100, 200), (300,)):
+            self.produce(*timestamps)
+        self.replica().follow_start(2)
+        for timestamp, offset in {0: 2, 100: 2, 201: 3, 900: -1, MAX_TIMESTAMP: 3}.items():
+            response = self.ask("ListOffsets", topics=[{"name": "t", "partitions": [{"timestamp": timestamp}]}])
+            self.assertEqual(values(self.assert_ok(response), "offset"), [offset], timestamp)
