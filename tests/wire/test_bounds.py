@@ -74,6 +74,21 @@ class BoundsTests(SynchronousTestCase):
         except DecodeError:
             return
 
+    def test_lengths_must_fit_their_field_and_the_message(self) -> None:
+        """If this failed, a truncated name would be used, or a malformed filter would be read as "everything"."""
+        for field, raw in (
+            (Field("name", "string"), b"\0\2a"),
+            (Field("name", "string"), b"\xff\xff"),
+            (Field("name", "string", nullable=(0, 1)), b"\xff\xfe"),
+            (Field("topic_id", "uuid"), bytes(15)),
+            (Field("names", "string[]"), b"\xff" * 4),
+        ):
+            self.assertRaises(DecodeError, struct_decoder([field], 0, False), memoryview(raw), 0, [9])
+        decode = struct_decoder([], 0, True)
+        self.assertEqual(decode(memoryview(b"\1\7\2ab"), 0, [9]), ({}, 5))  # an unknown tag
+        for raw in (b"\1\7\2a", b"\x7f" + bytes(254), b"\x80" * 5 + b"\0"):
+            self.assertRaises(DecodeError, decode, memoryview(raw), 0, [9])
+
 
 class SourceTests(SynchronousTestCase):
     def test_numbers_left_out_or_none_are_their_defaults(self) -> None:

@@ -148,3 +148,17 @@ class SingleTests(SynchronousTestCase):
             (asked, part["index"], part["records"]),
         )
         self.assertEqual(found.correlation_id, request.correlation_id)
+
+    def test_each_version_agrees_with_the_generic_codec(self) -> None:
+        """If this failed, a batch would be stored in the wrong place, or be acknowledged with the wrong offset."""
+        reader, row = SingleBatchReader(), {"index": 3, "base_offset": 1 << 40, "log_start_offset": 7}
+        response = {"responses": [{"name": "t", "topic_id": id_of("t"), "partition_responses": [row]}]}
+        for version in range(LOWEST, HIGHEST + 1):
+            for number in (1, 200):  # the second request has the remembered layout
+                request = frame(version, number + 1, "c", body("t", number, b"x" * number))
+                single = reader.read(request)
+                self.same(single, request)
+            expected = b"".join(wire.encode_response(Api.Produce, version, 5, response))
+            self.assertEqual(single.layout.encode(5, 3, 1 << 40, 7), expected)
+            for malformed in (request[:-1], memoryview(bytes(request) + b"\0")):
+                self.assertIsNone(reader.read(malformed))

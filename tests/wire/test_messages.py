@@ -125,3 +125,15 @@ class FrameTests(SynchronousTestCase):
         for size in (0, -1, 1 << 30):
             with self.assertRaises(DecodeError):
                 FrameReader(1 << 20).feed(struct.pack(">i", size))
+
+    def test_frames_up_to_the_limit_survive_splits_and_handovers(self) -> None:
+        """If this failed, a request that arrives in pieces would be changed, or the size limit would be wrong."""
+        bodies = [b"a", random.Random(1).randbytes(2 * FIRST), b"bc"]
+        data = b"".join(len(each).to_bytes(4) + each for each in bodies)
+        for cut in (*range(11), FIRST + 9, *range(-8, 0)):
+            first, second = FrameReader(2 * FIRST), FrameReader(2 * FIRST)
+            frames = first.feed(data[:cut])
+            second.take_up(first.hand_over())
+            self.assertEqual([*map(bytes, frames + second.feed(data[cut:]))], bodies, cut)
+            self.assertFalse(first.begun or second.begun)
+        self.assertRaises(DecodeError, FrameReader(2 * FIRST - 1).feed, data)

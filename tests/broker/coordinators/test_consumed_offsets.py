@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import permutations
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators.consumed_offsets import ConsumedOffsets
@@ -43,3 +45,12 @@ class ConsumedTests(SynchronousTestCase):
         self.assertEqual(consumed.needs(9, PLACE), NeededOffsets(True))
         self.assertEqual(consumed.needs(9, TopicPartition("other", 0)), NeededOffsets(False))
         self.assertEqual(consumed.needs(1, PLACE), NeededOffsets(False))
+
+    def test_the_order_of_responses_does_not_matter(self) -> None:
+        """If this failed, one coordinator's response would replace the lower offsets of another."""
+        for rows in permutations([(0, 0), (5, 4), (None, 2)]):
+            consumed = ConsumedOffsets(1, QUESTION, states=2)
+            for covered, row in zip((0, -1, -2), rows, strict=True):
+                self.assertFalse(consumed.needs(9, PLACE).known)
+                consumed.add({"covered": [covered], "rows": [(9, "t", 0, *row)]})
+            self.assertEqual(consumed.needs(9, PLACE), NeededOffsets(True, 0, 0))

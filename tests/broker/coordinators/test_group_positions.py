@@ -76,6 +76,29 @@ class ShareStateTests(QueueTestCase):
         self.assert_errors(self.reset(0), errors.UNKNOWN_SERVER_ERROR)
         self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 2)
 
+    def test_writes_that_share_a_call_have_their_own_results(self):
+        """If this failed, one group's stored state would confirm the acknowledgements of another."""
+        state = self.wait(self.shard.read(self.key, 5))._replace(serial=1)
+        writes = [self.states.write([(key, state)]) for key in (self.key, self.key._replace(group="deleted"))]
+        self.assertEqual([*map(self.wait, writes)], [[errors.NONE], [errors.GROUP_ID_NOT_FOUND]])
+
+    def test_a_reset_keeps_earlier_writers_fenced(self):
+        """If this failed, a write from before a reset could undo it, or a former leader could serve the group again."""
+        state = self.wait(self.shard.read(self.key, 5))._replace(serial=1)
+        self.wait(self.shard.begin(self.key, state.state_epoch, 0))
+        self.assertRaises(ShareRefused, self.shard.replace, self.key, state)
+        self.assertRaises(ShareRefused, self.shard.read, self.key, 4)
+
+    def test_one_unavailable_state_fails_a_description(self):
+        """If this failed, a backup would take an unavailable partition for one that the group has not read."""
+        self.states.ask = lambda *_call: succeed([(errors.NONE, [1]), (errors.NOT_COORDINATOR, None)])
+        self.failureResultOf(self.states.describe([(self.key, 0)] * 2, strict=True), ShareRefused)
+
+    def test_a_pending_dead_letter_among_other_jobs_is_noticed(self):
+        """If this failed, a new leader would not write the dead letters of a group without members."""
+        self.wait(self.shard.begin(self.key, 1, 0, (0, 1, RecordState.AVAILABLE, 1), (1, 2, RecordState.ARCHIVING, 1)))
+        self.assertEqual([*self.shard.with_letters], [self.key])
+
 
 class PositionTests(QueueTestCase):
     def commit(self, offset):
@@ -145,3 +168,24 @@ class PositionTests(QueueTestCase):
         self.commit(1)
         self.patch(consumer_groups, "MAX_GROUPS_BYTES", 0)
         self.assert_ok(self.commit(2))
+
+    def test_every_node_and_every_group_holds_records(self):
+        """If this failed, retention would ignore another node's groups, or a share group that has read nothing yet."""
+        self.commit(3)
+        self.add_nodes()
+        offsets = {"n2": 2, "n3": 1}
+        self.node.call = lambda node, *_call: succeed({"covered": [], "rows": [(100, "t", 0, *[offsets[node]] * 2)]})
+        self.assertEqual(self.needs(), (True, 1, 1))
+        self.reset(0)
+        self.assertEqual(self.needs(), (True, 0, 0))
+
+    def test_a_coordinator_that_is_replaced_during_a_round_covers_nothing(self):
+        """If this failed, retention would rely on offsets that the next coordinator may have changed."""
+        self.commit(3)
+        node = self.node
+        rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
+        node.cluster.confirm_state = lambda: succeed(True)
+        pending = Deferred.fromCoroutine(rounds.here([(100, ["t"])]))
+        for each in (*node.groups.shards(), *node.shares.states.shards()):
+            each.term -= 1
+        self.assertEqual(self.wait(pending)["covered"], [])

@@ -13,6 +13,8 @@ TIER = "quick"
 
 
 class LateWriteTests(QueueTestCase):
+    partitions = 1
+
     def assert_refused(self, code, **earlier):
         """Store a state, and then one that differs in its start and in the fields `earlier`."""
         key, states = self.key(), self.node.shares.states

@@ -125,3 +125,13 @@ class LedSharePartitionTests(SynchronousTestCase):
         """If this failed, members would wait for ever at a fenced or failed leader."""
         self.assertEqual(self.load(fail(ShareRefused(errors.FENCED_LEADER_EPOCH))).ended, errors.NOT_LEADER_OR_FOLLOWER)
         self.assertEqual(self.load(fail(KeyError())).ended, errors.UNKNOWN_SERVER_ERROR)
+
+    def test_a_failed_write_confirms_nothing_and_begins_no_dead_letter(self):
+        """If this failed, a retried acknowledgement would be confirmed although its state was never stored."""
+        first = self.acknowledge(0, AcknowledgeType.REJECT)
+        self.finish_write(errors.NOT_COORDINATOR)
+        repeated = self.led.settle()
+        self.assertEqual((first.called, repeated.called, self.letters), (False, False, []))
+        self.clock.advance(1)
+        self.finish_write()
+        self.assertEqual([*map(self.successResultOf, (first, repeated))], [errors.NONE] * 2)

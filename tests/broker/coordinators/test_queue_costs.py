@@ -77,6 +77,8 @@ class QueueTestCase(ShareGroupTestCase):
 class WakeTests(QueueTestCase):
     """Which members are woken, and which partitions they visit."""
 
+    partitions = 4
+
     def test_one_job_wakes_one_member(self) -> None:
         """If this failed, each job would cost a look at every partition for every member."""
         waiting = [self.take(f"m{number}") for number in range(10)]
@@ -200,6 +202,8 @@ class WakeTests(QueueTestCase):
 class ReadTests(QueueTestCase):
     """How much of the log a job costs."""
 
+    partitions = 1
+
     def test_a_backlog(self) -> None:
         """If this failed, each job would cost a read of the log, or a read of the whole backlog."""
         for _ in range(30):
@@ -220,6 +224,8 @@ class ReadTests(QueueTestCase):
 
 class StateTests(QueueTestCase):
     """How acknowledgements are stored."""
+
+    partitions = 3
 
     def acquire(self) -> None:
         """Each partition gets two jobs, and each job a member of its own, named after its partition and offset."""

@@ -20,9 +20,11 @@ from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSett
 from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
+from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NotLeading
 from nebula.raft import Overloaded
 from nebula.records.batch import read_header, walk
+from nebula.records.control import TransactionEnd, end_batch
 from nebula.records.record import build_batch, read_records
 from nebula.storage import NebulaLog
 from nebula.wire import errors
@@ -227,6 +229,18 @@ class LoadingTests(ShardTestCase):
         assert found is not None
         self.assertEqual(self.state(found), self.state(shard))
 
+    def test_the_later_write_of_two_transactions_wins(self) -> None:
+        """If this failed, the order of the markers would decide which offset the next coordinator finds."""
+        shard = self.loaded()
+        for name, producers, markers in (("a", (1, 2), (1, 2)), ("b", (3, 4), (4, 3))):
+            for producer in producers:
+                shard.commit(shard.group(name), {("t", 0): Committed(producer, -1, "", 7)}, ProducerEpoch(producer, 0))
+            for producer in markers:
+                marker = end_batch(producer, 0, TransactionEnd(True, 1), 7)
+                self.replica.appends.end_transaction(marker, lambda _offset, _error: None)
+            self.node.run()
+            self.assertEqual(self.loaded(self.fresh()).groups[name].offsets["t", 0].offset, producers[-1])
+
 
 class LeadershipTests(ShardTestCase):
     """A coordinator that is none any more."""
@@ -417,6 +431,25 @@ class DeletionTests(ShardTestCase):
             self.shards.tick()
             self.node.run()
             self.assertEqual(len(shard.groups), left)
+
+    def test_offsets_without_a_topic_id_are_judged_by_name_and_time(self) -> None:
+        """If this failed, a topic's deletion would remove offsets of its successor, or of another topic."""
+        shard = self.loaded()
+        times = {("t", 0): 5, ("t", 1): 6, ("u", 0): 5}
+        shard.commit(shard.group("g"), {tp: Committed(1, -1, "", time_ms) for tp, time_ms in times.items()})
+        self.node.run()
+        self.shards.sweeps.topic_deleted("t", b"t" * 16, 5)
+        self.shards.tick()
+        self.node.run()
+        self.assertEqual([*shard.group("g").offsets], [("t", 1), ("u", 0)])
+
+    def test_an_offset_in_flight_is_deleted_too(self) -> None:
+        """If this failed, an offset would appear after its deletion was acknowledged."""
+        shard = self.loaded()
+        self.commit(shard, "g", 1, drain=False)
+        shard.forget(shard.group("g"), [("t", 0)])
+        self.node.run()
+        self.assertEqual((shard.group("g").offsets, self.loaded(self.fresh()).groups), ({}, {}))
 
 
 class ExpiryTests(ShardTestCase):

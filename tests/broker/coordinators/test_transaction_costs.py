@@ -358,9 +358,17 @@ class DelegationTests(WideTestCase):
         """If this failed, small transactions would pay for recalls."""
         self.assertEqual((self.end(), self.first(0), self.delegate("n2")), (0, 0, 0))
 
+    def test_the_partitions_of_every_holder_get_markers(self) -> None:
+        """If this failed, records written under another node's permit would stay in an open transaction."""
+        self.patch(self.node, "call", lambda node, *_request: succeed({"n2": [], "n3": [("t", 11)]}[node]))
+        self.assertEqual((self.delegate("n2"), self.delegate("n3"), self.first(9)), (WIDE, WIDE, 0))
+        self.assertEqual((self.end(), self.newly_used()), (0, [9, 11]))
+
 
 class VerificationTests(WideTestCase):
     """In the older protocol, one verification serves all partitions of a transaction."""
+
+    partitions = 2
 
     def test_a_marker_ends_it(self) -> None:
         """If this failed, a late batch would open a transaction that nobody ends."""

@@ -1,6 +1,6 @@
 """What a transaction coordinator confirms, and which markers a partition's leader writes."""
 
-from twisted.internet.defer import fail, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.coordinators import transaction_shard
 from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S, MAX_TRANSACTION_TIMEOUT_MS
@@ -117,6 +117,37 @@ class CoordinatorTests(CoordinatorTestCase):
             self.node.step_on(EXPIRY_S + 1)
             self.assertEqual(self.status(), status)
 
+    def test_the_next_coordinator_continues_the_timeout(self):
+        """If this failed, a failover would abort a transaction early, or keep it open for longer than its timeout."""
+        self.add(0)
+        began_ms, clock = self.now_ms, self.node.clock
+        for passed_ms, left_s in ((20_000, 40), (-500, 60), (10**6, 0)):
+            self.now_ms = began_ms + passed_ms
+            shard = transaction_shard.TransactionShard(0, self.replica(TRANSACTION_STATES), clock, lambda _topic: 2)
+            while not shard.loaded:
+                shard.load(1 << 20)
+            self.assertAlmostEqual(shard.ongoing["x"] - clock.seconds(), left_s)
+
+    def test_a_refused_addition_reserves_nothing(self):
+        """If this failed, its retry would be acknowledged from memory, and the next coordinator would not know it."""
+        self.add(0)
+        self.refuse_appends(TRANSACTION_STATES)
+        for _ in range(2):
+            self.assert_errors(self.add(1), errors.COORDINATOR_NOT_AVAILABLE)
+
+    def test_a_commit_applies_the_offsets_of_all_its_groups_and_no_others(self):
+        """If this failed, acknowledged offsets would be lost, or those of an open transaction would be visible."""
+        rows = [{"partition_index": index, "committed_offset": 5} for index in (9, 0)]
+        other = {"transactional_id": "y", **self.init("y")}
+        for group, producer in (("a", self.producer), ("b", self.producer), ("c", other)):
+            response = self.ask(
+                "TxnOffsetCommit", 5, group_id=group, topics=[{"name": "t", "partitions": rows}], **producer
+            )
+            self.assert_errors(response, errors.UNKNOWN_TOPIC_OR_PARTITION)
+        self.assert_ok(self.wait(self.commit()))
+        found = [values(self.ask("OffsetFetch", 7, group_id=group), "committed_offset") for group in "abc"]
+        self.assertEqual(found, [[5], [5], []])
+
 
 class MarkerTests(CoordinatorTestCase):
     def test_a_transaction_is_complete_only_with_all_markers(self):
@@ -224,6 +255,30 @@ class MarkerTests(CoordinatorTestCase):
         self.node.submit(SetConfigs("t", {"nebula.restoring": "true"}))
         self.wait(self.node.transactions.markers.write([("t", 0, 7, 0, False, 1)]))
         self.assertEqual(self.replica().producers.state.transactions.open, {})
+
+    def test_a_decided_transaction_cannot_be_aborted_by_an_operator(self):
+        """If this failed, an acknowledged commit could be aborted in a partition that still waits for its marker."""
+        self.add_nodes()
+        self.node.create("r", replicas=("n2",))
+        self.add(0, topic="r")
+        self.assert_ok(self.wait(self.commit()))
+        markers = [{**self.producer, "topics": [{"name": "r", "partition_indexes": [0]}]}]
+        self.assert_errors(self.ask("WriteTxnMarkers", markers=markers), errors.INVALID_TXN_STATE)
+        self.node.submit(DeleteTopic(TRANSACTION_STATES))
+        self.node.create(TRANSACTION_STATES, replicas=("n2",))
+        self.assert_errors(self.ask("WriteTxnMarkers", markers=markers), errors.COORDINATOR_NOT_AVAILABLE)
+
+    def test_a_topic_that_appears_while_catching_up_gets_its_marker(self):
+        """If this failed, a lagging coordinator would leave a transaction open in a new topic."""
+        self.add(0)
+        topic, controller, read_point = self.node.cluster.topic("t"), self.node.cluster.controller, Deferred()
+        self.state.topics.remove("t")
+        controller.read_point = lambda: read_point
+        self.wait(self.commit())
+        self.state.topics.add(topic)
+        read_point.callback(controller.applied)
+        self.node.step_on(0.2)
+        self.assertEqual((self.status(), self.replica().end.offset), ("CompleteCommit", 1))
 
 
 class PermitTests(CoordinatorTestCase):

@@ -23,6 +23,7 @@ from nebula.wire.schema import Field
 from tests.support import ROOT
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker, ManualClient
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -115,13 +116,21 @@ class StrangerTests(SynchronousTestCase):
         body = sample(wire.SCHEMAS["request", number].fields, version, name, self.node.topic_id)
         return self.node.answered(CALLS[number].kafka_name, version, body)
 
+    @in_tier("gate")
     def test_every_call_of_every_version(self) -> None:
         """Broken: a call carries out or tells something for somebody without rights (CVE-2023-50976),
         or its refusal cannot be read."""
+        self.assert_all_refused(slice(None))
+
+    def test_every_api_in_its_newest_version(self) -> None:
+        """If this failed, a user without ACLs could change or learn something, or could not read the refusal."""
+        self.assert_all_refused(slice(-1, None))
+
+    def assert_all_refused(self, versions: slice) -> None:
         before = self.node.cluster.state.encode()
         for number, call in CALLS.items():
             low, high = wire.SERVED[number]
-            for version in range(LOWEST.get(number, low), high + 1) if call.needs else ():
+            for version in range(LOWEST.get(number, low), high + 1)[versions] if call.needs else ():
                 answer, place = self.ask(number, version, "orders"), (call.kafka_name, version)
                 silent = any(call.kafka_name == name and version <= last for name, last in SILENT)
                 self.assertEqual(bool({*codes(answer)} - {0}), not silent, place)

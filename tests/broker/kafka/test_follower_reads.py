@@ -204,3 +204,17 @@ class FollowerTests(SynchronousTestCase):
         for _ in range(5):
             self.node.step_on(0.5)
         self.assertEqual(self.row(0)["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_a_follower_checks_epochs_and_deleted_records(self) -> None:
+        """If this failed, a follower would serve records that the leader refuses."""
+        self.node.replica.follow_start(1)
+        for fields, code in (
+            ({"current_leader_epoch": 0}, errors.FENCED_LEADER_EPOCH),
+            ({"current_leader_epoch": 1}, errors.NONE),
+            ({"current_leader_epoch": 2}, errors.UNKNOWN_LEADER_EPOCH),
+            ({"last_fetched_epoch": 2}, errors.NOT_LEADER_OR_FOLLOWER),
+            ({"fetch_offset": 0}, errors.NOT_LEADER_OR_FOLLOWER),
+        ):
+            body = asked(1, HERE)
+            body["topics"][0]["partitions"][0] |= fields
+            self.assertEqual(row_of(self.node.ask("Fetch", 12, body))["error_code"], code, fields)

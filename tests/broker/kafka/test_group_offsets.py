@@ -144,3 +144,15 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.assertEqual(covered(), [0])
         self.without_controller()
         self.assertEqual(covered(), [])
+
+    def test_one_offset_of_an_unknown_topic_id_needs_confirmation(self) -> None:
+        """If this failed, a lagging coordinator would omit an offset, as long as the group has others."""
+        self.make("u", 3)
+        part = {"partition_index": 0, "committed_offset": 5, "committed_metadata": None}
+        topics = [{"name": name, "partitions": [part]} for name in "tu"]
+        self.call("OffsetCommit", {"member_id": "", "generation_id_or_member_epoch": -1, "topics": topics})
+        self.without_controller()
+        self.make("u", 2)
+        pending = self.node.ask("OffsetFetch", 7, {"group_id": "g", "topics": None})
+        self.node.run()
+        self.assertEqual(self.successResultOf(pending)["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)

@@ -96,3 +96,11 @@ class LastAnswersTests(SynchronousTestCase):
         self.assertTrue(transport.disconnecting)
         self.pass_time(0.05)
         self.successResultOf(done)
+
+    def test_a_long_wait_does_not_hide_an_owed_response(self) -> None:
+        """If this failed, a stopping node would drop a response because the same client also waits for a group."""
+        connection, transport = self.connect()
+        self.ask(connection, "Heartbeat", HEARTBEAT)
+        self.ask(connection, "JoinGroup", JOIN)
+        Deferred.fromCoroutine(close_connections(self.server.connections, self.clock))
+        self.assertFalse(transport.disconnecting)

@@ -19,11 +19,11 @@ from tests.support.tiers import in_tier
 
 TIER = "quick"
 
-MANY = 450
+MANY = 100
 
 
 class MetadataTests(SynchronousTestCase):
-    """A node that knows 450 topics of two partitions, which it leads."""
+    """A node that leads more topics of two partitions than it describes in one reactor turn."""
 
     def setUp(self) -> None:
         self.node = ManualBroker(auto_create=False)
@@ -73,7 +73,7 @@ class MetadataTests(SynchronousTestCase):
         """Broken: whoever asks for all topics is told of an error for one that went while the answer was made."""
 
         def delete() -> None:
-            self.state.topics.remove("t449")
+            self.state.topics.remove(f"t{MANY - 1:03}")
 
         rows = self.ask(9, None, delete)["topics"]
         self.assertEqual([row["name"] for row in rows], [f"t{n:03}" for n in range(MANY - 1)])

@@ -204,6 +204,7 @@ class IdleTests(SynchronousTestCase):
 class UntakenTests(SynchronousTestCase):
     """A real socket, because the system looks after this."""
 
+    @in_tier("gate")
     def test_a_client_that_takes_no_answer(self) -> None:
         """If this failed, each client that asks for much and reads nothing would hold megabytes without end."""
         self.patch(clients, "UNTAKEN_MS", 300)

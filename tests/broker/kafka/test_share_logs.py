@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.broker.coordinators import share_delivery
+from nebula.cluster.commands import EditConfigs
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS
 from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL
@@ -83,6 +84,13 @@ class TransactionTests(ShareGroupTestCase):
         size = 80  # of one batch at a time
         answers = [self.got(self.fetch("a", epoch, max_bytes=size, max_wait_ms=60_000)) for epoch in (1, 2, 3)]
         self.assertEqual(answers, [[], [], [("two", 1)]])
+
+    def test_a_commit_after_the_same_producers_abort_is_delivered(self) -> None:
+        """If this failed, an abort would hide later transactions, or a member could not ask for committed jobs."""
+        self.node.submit(EditConfigs("group", "g", (("share.isolation.level", "delete", None),)))
+        for value, committed in (("a", True), ("b", False), ("c", True), ("d", False)):
+            self.end(self.transaction("x", value), committed)
+        self.assertEqual(self.got(self.fetch("a", 0, read_committed=True)), [("a", 1), ("c", 1)])
 
 
 class DeletionTests(ShareGroupTestCase):

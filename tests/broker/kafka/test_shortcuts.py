@@ -6,8 +6,10 @@ from nebula import wire
 from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.quotas import FETCHED, PRODUCED, TIME, AlterQuotas
+from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ADMIN, ALICE, ApiTestCase
+from tests.broker.kafka.auth.client import LoginClient
 
 TIER = "quick"
 
@@ -75,3 +77,13 @@ class ShortcutTests(ApiTestCase):
         """If this failed, a producer would discard its records because one node has not caught up."""
         self.node.cluster.caught_up = False
         self.assert_errors(self.wait(self.send_batch(None, "new")), errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_a_single_batch_counts_against_a_quota(self):
+        """If this failed, a producer could avoid its quota by sending one batch in each request."""
+        self.auth = "off"
+        self.start()
+        self.node.submit(AlterQuotas((("user", None),), ((PRODUCED, 1.0),)))
+        self.node.broker.quotas.tick()
+        data = [{"name": "t", "partition_data": [{"records": build_batch([(None, b"v", (), 1000)])}]}]
+        response = LoginClient(self.node).ask(wire.NUMBERS["Produce"], 9, {"acks": -1, "topic_data": data})
+        self.assertGreater(response["throttle_time_ms"], 0)

@@ -9,7 +9,7 @@ from twisted.internet.defer import maybeDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups.records import TOPIC
 from nebula.levels import SECOND
 from nebula.wire import errors
@@ -186,6 +186,8 @@ class StreamsRightsTests(SynchronousTestCase):
         self.assertEqual(told()["error_code"], errors.TOPIC_AUTHORIZATION_FAILED)
         for name in ("t", "log"):
             allow(Operation.DESCRIBE, Resource.TOPIC, name)
+        allow(Operation.WRITE, Resource.TOPIC, "log")
+        allow(Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         self.assertIn("Unauthorized to CREATE on topics log.", told()["status"][0]["status_detail"])
         node.step_on(2)
         self.assertEqual(node.cluster.topic("log"), None)

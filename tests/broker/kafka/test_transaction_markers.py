@@ -96,7 +96,7 @@ class HiddenIdTests(SynchronousTestCase):
 
         everything = allow(Operation.DESCRIBE, name="*", kind=kind)
         denials = [
-            allow(each, name="pay-", kind=kind, pattern=Pattern.PREFIXED, allow=False)
+            allow(each, name=f"{each.name}-", kind=kind, pattern=Pattern.PREFIXED, allow=False)
             for each in (Operation.WRITE, Operation.ALL)
         ]
         self.assertEqual(

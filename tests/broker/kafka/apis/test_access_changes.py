@@ -8,10 +8,11 @@ from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.kafka.apis import acls
 from nebula.broker.kafka.auth.exchange import CredentialsRejected
+from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.acls import Operation, Pattern, Resource
 from nebula.wire import errors
 from nebula.wire.scram import ITERATIONS, MAX_ITERATIONS
-from tests.broker.kafka.api_case import ALICE, BOB, ApiTestCase, values
+from tests.broker.kafka.api_case import ADMIN, ALICE, BOB, ApiTestCase, values
 from tests.broker.kafka.apis.test_config_changes import resource
 from tests.broker.kafka.auth.test_tokens import SECRET
 
@@ -63,7 +64,7 @@ class AccessChangeTests(ApiTestCase):
         """If this failed, a weak credential would be stored, or half of a refused change."""
         for field, invalid in (
             ("iterations", (ITERATIONS - 1, MAX_ITERATIONS + 1)),
-            ("name", ("", "x" * 256, "a\n")),
+            ("name", ("", "x" * 256, "a\n", "\N{LATIN SMALL LIGATURE FI}sh")),
             ("salt", (b"",)),
             ("salted_password", (b"",)),
         ):
@@ -118,6 +119,25 @@ class AccessChangeTests(ApiTestCase):
             self.assert_errors(self.ask("DeleteAcls", filters=[ALL_ACLS]), code)
             self.assert_errors(self.ask("AlterClientQuotas", entries=[quota()]), code)
             self.assert_errors(self.ask("AlterConfigs", resources=[resource({})]), code)
+
+    def test_an_acl_is_stored_and_listed_as_it_was_given(self):
+        """If this failed, a DENY would allow, or an ACL would cover other hosts or names than it was meant for."""
+        denial = {**ACL, "permission_type": acls.DENY, "host": "127.0.0.2", "resource_pattern_type": Pattern.PREFIXED}
+        invalid = [{**ACL, "operation": Operation.ANY}, {**ACL, "resource_pattern_type": Pattern.ANY}]
+        self.assert_errors(self.ask("CreateAcls", creations=[ACL, *invalid, denial]), *[errors.INVALID_REQUEST] * 2)
+        stored = {(rule.allow, rule.host, rule.pattern) for rule in self.state.access.acls.rules}
+        self.assertEqual(stored, {(True, "*", Pattern.LITERAL), (False, "127.0.0.2", Pattern.PREFIXED)})
+        for wanted, permission in (({"host_filter": "*"}, acls.ALLOW), ({"permission_type": acls.DENY}, acls.DENY)):
+            self.assertEqual(values(self.ask("DescribeAcls", **ALL_ACLS | wanted), "permission_type"), [permission])
+            self.assertEqual(
+                values(self.ask("DeleteAcls", filters=[ALL_ACLS | wanted]), "permission_type"), [permission]
+            )
+
+    def test_a_users_change_succeeds_only_for_all_mechanisms(self):
+        """If this failed, an old password would stay valid after its replacement was reported."""
+        for outcomes in ([{}, OLDER_NODES], [OLDER_NODES, {}]):
+            self.controller_responds(outcomes.pop)
+            self.assert_errors(self.alter(CREDENTIAL, {**CREDENTIAL, "mechanism": SHA_512}), errors.INVALID_REQUEST)
 
 
 class DelegationTokenTests(ApiTestCase):
@@ -179,3 +199,26 @@ class DelegationTokenTests(ApiTestCase):
         self.assert_errors(self.ask("CreateDelegationToken"), errors.INVALID_REQUEST)
         self.node.client.login.may_have_tokens = False
         self.assert_errors(self.renew(5), errors.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+
+    def test_acls_refer_to_the_owner_and_not_to_the_requester(self):
+        """If this failed, the permission to see one user's tokens would show those of another."""
+        self.user = ADMIN
+        made = self.ask(
+            "CreateDelegationToken", owner_principal_type="User", owner_principal_name="eve", max_lifetime_ms=5
+        )
+        self.assertEqual(made["expiry_timestamp_ms"], self.now_ms + 5)
+        self.allow(Operation.CREATE_TOKENS, "User:eve", Resource.USER)
+        owners = [{"principal_type": "User", "principal_name": name} for name in ("bob", "eve")]
+        for user, shown in ((ADMIN, []), ("User:eve", [made["token_id"]])):
+            self.allow(Operation.DESCRIBE_TOKENS, user, Resource.USER)
+            self.assertEqual(values(self.ask("DescribeDelegationToken", owners=owners), "token_id"), shown)
+
+    def test_a_token_of_a_retired_secret_cannot_be_renewed(self):
+        """If this failed, tokens would outlast a rotation of the cluster secret, or new ones would use the old one."""
+        newer = Secret(b"fedcba9876543210" * 2)
+        self.keys.secrets = lambda: (newer, SECRET)
+        made = self.ask("CreateDelegationToken")
+        self.assert_ok(self.renew(5))
+        self.keys.secrets = lambda: (newer,)
+        self.assert_errors(self.renew(5), errors.DELEGATION_TOKEN_NOT_FOUND)
+        self.assertIsNotNone(self.keys.living(made["token_id"]))

@@ -120,7 +120,8 @@ class MetadataTests(ApiTestCase):
     def test_a_denied_topic_is_not_created(self):
         """If this failed, automatic creation would bypass the ACLs."""
         self.start(auto_create=True)
-        self.allow(Operation.DESCRIBE, "*")
+        self.allow(Operation.WRITE, "*")
+        self.allow(Operation.ALTER, CLUSTER_NAME, Resource.CLUSTER)
         self.assert_errors(self.ask("Metadata", topics=[{"name": "u"}]), errors.TOPIC_AUTHORIZATION_FAILED)
         self.node.step_on()
         self.assertIsNone(self.node.cluster.topic("u"))

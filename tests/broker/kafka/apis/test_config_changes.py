@@ -65,7 +65,8 @@ class ConfigChangeTests(ApiTestCase):
         """If this failed, a config change would delete records that the mirror's source still has."""
         self.create_mirrored("copy")
         self.create_mirrored("table", cleanup_policy="compact")
-        self.assert_errors(self.alter({"cleanup.policy": "compact"}, TOPIC, "copy"), errors.INVALID_CONFIG)
+        for policy in ("compact", "delete,compact"):
+            self.assert_errors(self.alter({"cleanup.policy": policy}, TOPIC, "copy"), errors.INVALID_CONFIG)
         self.assert_errors(self.alter({"log.cleanup.policy": "compact"}, BROKERS, ""), errors.INVALID_REQUEST)
         self.assert_errors(self.ask("AlterConfigs", resources=[resource({}, name="copy")]), errors.INVALID_CONFIG)
         for name in ("copy", "table"):
@@ -95,3 +96,9 @@ class ConfigChangeTests(ApiTestCase):
         for word in ("secret", "password"):
             rows = [row for row in response["results"][0]["configs"] if word in row["name"]]
             self.assertEqual(({*values(rows, "value")}, {*values(rows, "is_sensitive")}), ({None}, {True}))
+
+    def test_a_schedule_topic_follows_the_limits_of_its_target(self):
+        """If this failed, a record would be accepted for later delivery that its target refuses."""
+        self.node.create(SCHEDULES_OF + "t", cleanup_policy="compact")
+        self.assert_ok(self.alter({"max.message.bytes": "5000"}))
+        self.assertIn("max.message.bytes", self.node.cluster.topic(SCHEDULES_OF + "t").own)

@@ -1,13 +1,14 @@
 """The APIs of classic groups, and those that commit, fetch and delete offsets."""
 
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.commands import SetConfigs
+from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.groups.records import OffsetWriter
 from nebula.cluster.mirrors import MIRROR
 from nebula.wire import errors
-from tests.broker.kafka.api_case import UNKNOWN_ID, ApiTestCase, values
+from tests.broker.kafka.api_case import N1, UNKNOWN_ID, ApiTestCase, values
 from tests.broker.kafka.test_streams_protocol import beat
+from tests.support.simulator.broker import ManualBroker
 
 TIER = "quick"
 
@@ -161,6 +162,34 @@ class OffsetTests(GroupTestCase):
         self.commit(2, row={"source_offset": 7, "writer": OffsetWriter.MIRROR})
         self.assertEqual(origin(), [0])
         self.assertEqual(self.node.groups.shard("g").groups["g"].offsets["t", 0].writer, OffsetWriter.CLIENT)
+
+    def test_a_commit_stores_exactly_its_accepted_rows(self):
+        """If this failed, one refused row would drop the others, or the next coordinator would lack some of them."""
+        rows = [{"partition_index": index, "committed_offset": 10 + index} for index in (0, 9, 1)]
+        response = self.ask("OffsetCommit", 9, group_id="g", topics=[{"name": "t", "partitions": rows}])
+        self.assertEqual(values(response, "error_code"), [0, errors.UNKNOWN_TOPIC_OR_PARTITION, 0])
+        self.node = ManualBroker(self.node.disk, N1)
+        for _ in range(2):
+            self.node.step_on()
+        self.assertEqual(self.offsets(), ["t", 10, 11])
+
+    def test_a_deleted_topic_takes_only_its_own_offsets(self):
+        """If this failed, deleting a topic would reset a group's positions in other topics."""
+        self.node.create("t2")
+        self.commit(1)
+        self.commit(2, "t2")
+        self.node.submit(DeleteTopic("t"))
+        self.node.step_on()
+        self.assertEqual([*self.node.groups.shard("g").groups["g"].offsets], [("t2", 0)])
+
+    def test_only_the_old_offsets_of_a_group_expire(self):
+        """If this failed, one expired offset would take the whole group with it."""
+        self.commit(1)
+        self.now_ms += 10
+        self.commit(2, row={"partition_index": 1})
+        self.now_ms += round(self.node.settings.offsets_retention * 1000) - 5
+        self.node.step_on(self.node.settings.offsets_retention_check)
+        self.assertEqual(self.offsets(), ["t", 2])
 
 
 class ReplicatedCoordinatorTests(GroupTestCase):

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from nebula.broker.kafka.apis.logs import EARLIEST, EARLIEST_LOCAL, HIGH_WATERMARK, LATEST, LATEST_TIERED, MAX_TIMESTAMP
 from nebula.broker.upkeep.cleaner import Cleaner
+from nebula.cluster.commands import EditConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
@@ -67,6 +68,21 @@ class DeleteRecordsTests(LogTestCase):
         self.assertEqual(values(self.wait(self.delete(HIGH_WATERMARK, "r")), "low_watermark"), [0])
         self.replicate(replica)
         self.assert_errors(self.wait(self.delete(1, "r")), errors.REQUEST_TIMED_OUT)
+
+    def test_each_partition_has_its_own_offset_and_result(self):
+        """If this failed, one partition would be trimmed to another's offset, or be reported with its result."""
+        self.produce(1, 2, partition=1)
+        rows = [{"partition_index": 1, "offset": 1}, {"partition_index": 0, "offset": 3}]
+        topics = [{"name": name, "partitions": rows} for name in ("missing", "t")]
+        self.assertEqual(
+            values(self.ask("DeleteRecords", topics=topics, timeout_ms=300), "low_watermark"), [-1, -1, 1, 3]
+        )
+        self.assertEqual([self.replica(partition=each).log_start for each in (0, 1)], [3, 1])
+
+    def test_compaction_by_default_protects_a_topic_too(self):
+        """If this failed, keys could be deleted from a topic that the cluster's default makes compacted."""
+        self.node.submit(EditConfigs("cluster", "", (("log.cleanup.policy", "set", "compact"),)))
+        self.assert_errors(self.wait(self.delete(1)), errors.POLICY_VIOLATION)
 
 
 class OffsetLookupTests(LogTestCase):

@@ -112,6 +112,23 @@ class RecordTests(ApiTestCase):
         self.node.server.refuse_clients("")
         self.assertFalse(LoginClient(self.node).closed)
 
+    def test_one_refused_partition_closes_a_connection_without_acks(self):
+        """If this failed, a producer with acks=0 would keep sending to a partition that drops its records."""
+        rows = [{"index": index, "records": record()} for index in (0, 9, 1)]
+        pending = self.send("Produce", 11, acks=0, topic_data=[{"name": "t", "partition_data": rows}])
+        self.failureResultOf(pending, CloseConnection)
+
+    def test_a_fetch_checks_each_topic_by_name_and_by_id(self):
+        """If this failed, a topic could be read beside a permitted one, or through its ID."""
+        self.node.create("u")
+        self.produce(1)
+        self.allow(Operation.WRITE)
+        self.allow(Operation.READ, "u")
+        topics = [{"topic": name, "topic_id": self.topic_id(name), "partitions": [{}]} for name in "ut"]
+        for version in (12, None):
+            response = self.assert_errors(self.ask("Fetch", version, topics=topics), errors.TOPIC_AUTHORIZATION_FAILED)
+            self.assertEqual(values(response, "high_watermark", "records"), [0, b"", -1, b""])
+
 
 class SchemaValidationTests(ApiTestCase):
     internal_topics = (SCHEMAS_TOPIC,)
@@ -155,6 +172,20 @@ class SchemaValidationTests(ApiTestCase):
         self.depose(replica)
         self.assertFalse(self.wait(pending))
 
+    def test_every_part_of_every_record_is_validated(self):
+        """If this failed, a valid key or an earlier valid record would let an invalid one pass."""
+        self.node.submit(SetConfigs("t", {f"confluent.{part}.schema.validation": "true" for part in ("key", "value")}))
+        key, value = ((number).to_bytes(5) + b"x" for number in (3, 1))
+        for last, code in (
+            ((key, value), errors.NONE),
+            ((key, key), errors.INVALID_RECORD),
+            ((value, value), errors.INVALID_RECORD),
+            ((None, b""), errors.INVALID_RECORD),
+        ):
+            batch = build_batch([(key, value, (), 1), (*last, (), 1)])
+            self.wait(self.send_batch(batch))  # may be refused for a lookup
+            self.assert_errors(self.wait(self.send_batch(batch)), code)
+
 
 class RestoreTests(ApiTestCase):
     def test_a_restored_batch_belongs_to_no_producer(self):
@@ -165,3 +196,8 @@ class RestoreTests(ApiTestCase):
             self.assert_errors(
                 self.wait(self.send_batch(batch, "copy")), errors.INVALID_RECORD if more else errors.NONE
             )
+
+    def test_only_a_restoring_topic_takes_a_clients_offsets(self):
+        """If this failed, any producer could choose offsets and skip validation."""
+        self.wait(self.send_batch((~5).to_bytes(8, signed=True) + record()[8:]))
+        self.assertLessEqual(self.replica().end.offset, 1)

@@ -1,13 +1,15 @@
 """The ACLs of share groups, their offset APIs, and when an acknowledgement is confirmed."""
 
-from nebula.broker.coordinators import led_share_partitions
+from twisted.internet.defer import fail
+
+from nebula.broker.coordinators import led_share_partitions, share_states
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
 from nebula.cluster.commands import DeleteTopic, EditConfigs
 from nebula.cluster.config_edits import LETTER_TOPICS
 from nebula.cluster.group_configs import LETTERS_TO, RESET
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.groups.records import OffsetWriter
-from nebula.cluster.shares.partition import AcknowledgeType, RecordState, StoredSpan
+from nebula.cluster.shares.partition import AcknowledgeType, RecordState, ShareRefused, StoredSpan
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES
 from nebula.cluster.shares.records import ShareKey, pack_spans
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
@@ -144,6 +146,7 @@ class ShareOffsetTests(QueueTestCase):
 
     def test_a_change_that_is_not_stored_is_an_error(self):
         """If this failed, a reset or a deletion would be reported as done, and be lost."""
+        self.patch(share_states, "RETRY_TIMEOUT_S", 0.3)
         self.reset(1)
         self.refuse_appends(SHARE_STATES)
         self.assert_errors(self.reset(2, partition_index=1), errors.COORDINATOR_NOT_AVAILABLE)
@@ -183,6 +186,30 @@ class ShareOffsetTests(QueueTestCase):
         self.configure(RESET.name, "by_duration:PT0.8S")
         self.join(from_start=True)
         self.assertEqual(self.acquire(), [1])
+
+    def test_a_deletion_covers_all_partitions_of_its_topic_and_no_other(self):
+        """If this failed, a group would lose its position in another topic, or keep one that is reported as deleted."""
+        for name in "uv":
+            self.node.create(name)
+        for name, index in (("t", 0), ("t", 1), ("u", 0), ("v", 0)):
+            self.reset(0, name, partition_index=index)
+        shard = self.node.shares.states.shard_with(self.key)
+        forget = shard.forget
+        shard.forget = lambda key: fail(ShareRefused(errors.POLICY_VIOLATION)) if key.partition else forget(key)
+        self.assert_errors(self.delete_offsets(), errors.POLICY_VIOLATION)
+        del shard.forget
+        self.assert_ok(self.delete_offsets())
+        self.node.submit(DeleteTopic("u"))
+        self.node.step_on()
+        self.assertEqual([key.topic_id for key in shard.states], [self.topic_id("v").hex()])
+        self.assertEqual(values(self.describe(), "topic_name"), ["v"])
+
+    def test_one_commit_of_a_consumer_decides_the_kind_of_group(self):
+        """If this failed, a share group could take over a consumer group, and delete its offsets."""
+        for index, writer in enumerate((OffsetWriter.FIRST_RESET, OffsetWriter.CLIENT)):
+            topics = [{"name": "t", "partitions": [{"partition_index": index, "writer": writer}]}]
+            self.assert_ok(self.ask("OffsetCommit", 9, group_id="g", topics=topics))
+        self.assert_errors(self.join(), errors.GROUP_ID_NOT_FOUND)
 
 
 class AcknowledgementTests(QueueTestCase):
@@ -259,6 +286,31 @@ class AcknowledgementTests(QueueTestCase):
             self.node.step_on(1)
         self.assertEqual((self.replica("dlq.a").high_watermark, self.positions()), (1, [1, 2]))
         self.assertEqual(self.node.shares.blocked_dead_letters(), [])
+
+    def test_a_fetch_reports_each_partitions_acknowledgement(self):
+        """If this failed, one partition's stored acknowledgement would confirm another's that was refused."""
+        self.produce(1, partition=1)
+        self.reset(0, partition_index=1)
+
+        def fetch(epoch, *batches):
+            rows = [{"partition_index": index, "acknowledgement_batches": batches} for index in (0, 1)]
+            topics = [{"topic_id": self.topic_id(), "partitions": rows}]
+            session = {"group_id": "g", "member_id": "m", "share_session_epoch": epoch}
+            return self.ask("ShareFetch", **session, topics=topics, max_records=9, max_wait_ms=100)
+
+        self.assertEqual(values([fetch(2), fetch(3)], "first_offset"), [2, 0])
+        self.wait(self.node.shares.states.shard_with(self.key).read(self.key._replace(partition=1), 99))
+        response = fetch(4, {"acknowledge_types": [AcknowledgeType.ACCEPT]})
+        rows = sorted(
+            values(row, "partition_index", "acknowledge_error_code") for row in response["responses"][0]["partitions"]
+        )
+        self.assertEqual(rows, [[0, errors.NONE], [1, errors.NOT_LEADER_OR_FOLLOWER]])
+
+    def test_a_repeated_fetch_acknowledges_nothing(self):
+        """If this failed, a late copy of a request could accept a later delivery of its job."""
+        self.epoch -= 1
+        self.assert_errors(self.wait(self.request(offset=0)), errors.INVALID_SHARE_SESSION_EPOCH)
+        self.assertEqual(self.positions(), [0, 3])
 
 
 class MembershipTests(QueueTestCase):

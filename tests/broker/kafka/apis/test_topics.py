@@ -10,6 +10,8 @@ from nebula.cluster.access.quotas import MUTATIONS, AlterQuotas
 from nebula.cluster.commands import CreateTopic, DeleteTopic
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.mirrors import MIRROR
+from nebula.cluster.shares.records import TOPIC as SHARE_STATES
+from nebula.cluster.transactions.records import TOPIC as TRANSACTION_STATES
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
 from nebula.wire import errors
 from tests.broker.kafka.api_case import N2, UNKNOWN_ID, ApiTestCase, values
@@ -156,6 +158,25 @@ class TopicTests(ApiTestCase):
         self.assertEqual(self.names(), ["t"])
         self.node.client.open = True
         self.assert_ok(self.delete("t"))
+
+    def test_every_coordinators_topic_is_protected(self):
+        """If this failed, a client could destroy the states of transactions or share groups."""
+        for name in (TRANSACTION_STATES, SHARE_STATES):
+            self.node.create(name)
+            self.assert_errors(self.delete(name), errors.INVALID_REQUEST)
+            self.assert_errors(self.grow(2, name), errors.INVALID_REQUEST)
+            rows = [{"name": name, "partitions": [{}]}]
+            self.assert_errors(self.ask("DeleteRecords", topics=rows), errors.INVALID_TOPIC_EXCEPTION)
+            self.assert_errors(self.wait(self.send_batch(None, name)), errors.INVALID_TOPIC_EXCEPTION)
+
+    def test_a_recreated_topic_begins_above_the_highest_epoch(self):
+        """If this failed, clients would ignore the leader of a partition that had seen more elections than others."""
+        self.add_nodes()
+        self.node.create("r", 3, replicas=("n2",))
+        self.node.cluster.hinted([(self.node.cluster.topic("r").partitions[1].group, 5000, "n2")])
+        self.assert_ok(self.delete("r"))
+        self.node.create("r")
+        self.assertGreater(self.replica("r").term, 5000)
 
 
 class PlacementTests(ApiTestCase):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 from typing import Any
 
 from cryptography import x509
@@ -22,6 +23,12 @@ ALL_TOPICS = {"topics": None, "allow_auto_topic_creation": False}
 def request(api: int, version: int, body: dict[str, Any]) -> bytes:
     """A whole frame."""
     return b"".join(map(bytes, wire.encode_request(api, version, 7, "c", body)))
+
+
+def use_fast_hashing(case: Any) -> None:
+    """Give PBKDF2 one iteration during a test. Its result still depends on the iteration count."""
+    real = hashlib.pbkdf2_hmac
+    case.patch(hashlib, "pbkdf2_hmac", lambda name, text, salt, count: real(name, text, salt + b"%d" % count, 1))
 
 
 class LoginClient:

@@ -1,7 +1,9 @@
 """The first user, lockouts, the identity provider's keys, and what an authorizer may cache."""
 
 import json
+import urllib.request
 from base64 import b64encode
+from io import BytesIO
 from pathlib import Path
 
 import jwt
@@ -11,12 +13,14 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth import authentication, bearer
+from nebula.broker.kafka.auth.authorizer import requester
 from nebula.broker.kafka.auth.exchange import CredentialsRejected
 from nebula.broker.kafka.auth.passwords import StartRefused, read_password
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.tokens import DelegationToken, MakeToken
+from nebula.records.schedules import PREFIX as SCHEDULES_OF
 from nebula.wire import errors
 from tests.broker.kafka.api_case import ADMIN, ALICE, BOB, ApiTestCase
 from tests.broker.kafka.auth.client import LoginClient
@@ -41,7 +45,7 @@ class AuthenticatorTests(ApiTestCase):
         self.assertEqual(sorted(self.authenticator.first_with(["first"])), ["SCRAM-SHA-256", "SCRAM-SHA-512"])
         self.authenticator.replace_first(["SCRAM-SHA-256"], "new")
         self.node.run()
-        self.assertEqual(self.authenticator.first_with(["first"]), ["SCRAM-SHA-512"])
+        self.assertEqual(self.authenticator.first_with(["other", "first"]), ["SCRAM-SHA-512"])
 
     def test_a_token_over_http_needs_its_password(self):
         """If this failed, a token's ID would suffice to act as its owner."""
@@ -91,6 +95,15 @@ class AuthenticatorTests(ApiTestCase):
             self.assertFalse(self.node.broker.authorizer.enabled)
             self.node.broker.identity.auth_required = True
             self.assertEqual(self.node.broker.authorizer.enabled, expected)
+
+    def test_only_a_schedule_topic_uses_the_acls_of_its_target(self):
+        """If this failed, a similar name would give access, or an explained decision would differ from the real one."""
+        authorizer, alice = self.node.broker.authorizer, Caller(None, principal=ALICE)
+        for kind in (Resource.TOPIC, Resource.GROUP):
+            self.allow(Operation.READ, "t", kind)
+            for name, expected in ((SCHEDULES_OF + "t", kind is Resource.TOPIC), (f"x{SCHEDULES_OF}t", False)):
+                self.assertEqual(authorizer.may(alice, Operation.READ, kind, name), expected)
+                self.assertEqual(authorizer.verdict(requester(alice), Operation.READ, kind, name).allowed, expected)
 
 
 class PasswordTests(SynchronousTestCase):
@@ -156,6 +169,25 @@ class ProviderTests(SynchronousTestCase):
             self.assertRaises(CredentialsRejected, verify, {key: valid[key] for key in valid.keys() - {name}})
         for user in ("", "a\nb"):
             self.assertRaises(CredentialsRejected, verify, {**valid, "sub": user})
+
+    def test_a_bearer_exchange_has_one_attempt_for_the_tokens_own_user(self):
+        """If this failed, a client could name another user, or try tokens without a failure being counted."""
+        token = jwt.encode({"exp": 2**33, "iss": "i", "aud": "a", "sub": "u"}, self.key, "ES256", {"kid": "old"})
+        valid, verifier = f"n,,\1auth=Bearer {token}\1\1".encode(), bearer.Verifier(self.provider, "i", "a")
+        self.assertEqual(bearer.BearerExchange(verifier).answer(valid).proved.user, "u")
+        for right, wrong in ((b"n,,", b"n,a=admin,"), (b"Bearer", b"Basic"), (b"auth=", b"other=")):
+            exchange = bearer.BearerExchange(verifier)
+            self.assertIsNone(exchange.answer(valid.replace(right, wrong)).proved)
+            self.assertRaises(CredentialsRejected, exchange.answer, valid)
+
+    def test_keys_are_accepted_only_over_https(self):
+        """If this failed, a redirect could supply keys that were replaced in transit."""
+        for scheme in ("https", "http"):
+            response = BytesIO(self.path.read_bytes())
+            response.url = f"{scheme}://127.0.0.1/keys"
+            self.patch(urllib.request, "urlopen", lambda *_request, response=response, **_options: response)
+            provider = bearer.Provider("https://127.0.0.1/keys", JobsAtOnce(), self.clock.seconds)
+            self.assertEqual(provider.get("old") is not None, scheme == "https")
 
 
 class ExchangeTests(ApiTestCase):

@@ -12,7 +12,7 @@ from nebula.client.core.admin import UserCalls
 from nebula.client.core.settings import Settings
 from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, sasl_prepare
-from tests.broker.kafka.auth.client import LoginClient
+from tests.broker.kafka.auth.client import LoginClient, use_fast_hashing
 from tests.support.simulator.broker import ManualBroker
 from tests.support.tiers import in_tier
 
@@ -27,6 +27,7 @@ class LetterTests(SynchronousTestCase):
     """Nebula's client and a node of its own."""
 
     def setUp(self) -> None:
+        use_fast_hashing(self)
         self.node = ManualBroker(login="on")
 
     def log_in(self, user: str, password: str) -> int:

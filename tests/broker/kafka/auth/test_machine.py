@@ -23,6 +23,7 @@ from tests.broker.kafka.auth.client import (
     VERSIONS,
     LoginClient,
     request,
+    use_fast_hashing,
 )
 from tests.support.simulator.broker import ManualBroker
 
@@ -35,6 +36,7 @@ class Base(SynchronousTestCase):
     """A node that knows alice and bob."""
 
     def setUp(self) -> None:
+        use_fast_hashing(self)
         self.node = ManualBroker(login="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret"))
         self.client = LoginClient(self.node)
@@ -231,3 +233,10 @@ class SessionTests(Base):
         """Broken: the node logs a traceback."""
         self.client.log_in()
         self.assertEqual(self.client.token(b"x")["error_code"], errors.ILLEGAL_SASL_STATE)
+
+    def test_an_unfinished_reauthentication_does_not_prolong_a_session(self) -> None:
+        """If this failed, a client could keep its session forever by sending only a handshake."""
+        self.client.log_in()
+        self.client.choose()
+        self.node.step_on(authentication.SESSION_S)
+        self.assertEqual((self.client.ask(METADATA, 1, ALL_TOPICS), self.client.closed), ({}, True))

@@ -31,7 +31,7 @@ from nebula.cluster.access.users import DropCredential
 from nebula.model import StartRefused
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request
+from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request, use_fast_hashing
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 from tests.support.simulator.threads import JobsAtOnce
@@ -50,6 +50,7 @@ class PasswordTests(SynchronousTestCase):
     """PLAIN, and limits of failures."""
 
     def setUp(self) -> None:
+        use_fast_hashing(self)
         self.node = ManualBroker(login="on")
         self.node.submit(credential("alice", "secret"), credential("bob", "secret", "SCRAM-SHA-512"))
 
@@ -132,6 +133,15 @@ class PasswordTests(SynchronousTestCase):
             self.code(b"\0alice\0next")
         self.node.submit(credential("alice", "next"))
         self.assertEqual(self.code(b"\0alice\0next"), 0)
+
+    def test_removing_a_sha_512_password_ends_its_sessions(self) -> None:
+        """If this failed, only passwords of the default mechanism could be revoked."""
+        plain, scram = clients = [LoginClient(self.node, tls=True) for _ in range(2)]
+        plain.choose("PLAIN")
+        responses = plain.token(b"\0bob\0secret"), scram.log_in("bob", "secret", "SCRAM-SHA-512")
+        self.assertEqual([each["error_code"] for each in responses], [errors.NONE] * 2)
+        self.node.submit(DropCredential("bob", "SCRAM-SHA-512"))
+        self.assertEqual([each.ask(METADATA, 1, ALL_TOPICS) for each in clients], [{}, {}])
 
 
 class TokenTests(SynchronousTestCase):
@@ -252,6 +262,9 @@ class CertificateTests(SynchronousTestCase):
             ("CN={user}", certificate((cn, "admin,OU=services")), None),
             ("CN={user}", certificate((cn, "a"), (cn, "b")), None),
             ("CN={user}", certificate(), None),
+            ("DNS={user}.clients.example", certificate(dns=("a.clients.example.org", "a.clients-example")), None),
+            ("CN=app-{user}", certificate((cn, "my-app-admin")), None),
+            ("CN=app-{user}", certificate((cn, "app-a/admin")), None),
         )
         for rule, shown, user in cases:
             if user is None:
@@ -287,3 +300,9 @@ class CertificateTests(SynchronousTestCase):
         self.assertEqual(publish(), 0)
         self.assertEqual(client.log_in("bob")["error_code"], 0)
         self.assertEqual(publish(), errors.TOPIC_AUTHORIZATION_FAILED)
+
+    def test_the_first_matching_rule_names_the_user_until_the_expiry(self) -> None:
+        """If this failed, a certificate would give the wrong user's permissions, or give them after it has expired."""
+        shown = certificate((x509.NameOID.COMMON_NAME, "app-a"))
+        proved = user_of(shown, parse_rules(["DNS={user}", "CN=app-{user}", "CN={user}"]))
+        self.assertEqual((proved.user, proved.until_ms), ("a", shown.not_valid_after_utc.timestamp() * 1000))

@@ -27,7 +27,7 @@ from nebula.client.core.apis import FIND_COORDINATOR
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential
 from tests.broker.http.test_server import FakeNode, Socket
-from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
+from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient, use_fast_hashing
 from tests.broker.kafka.auth.test_mechanisms import CLAIMS, certificate
 from tests.broker.kafka.auth.test_tokens import SECRET, SIGN
 from tests.support.simulator.broker import ManualBroker
@@ -36,7 +36,6 @@ TIER = "quick"
 
 NEXT_SECRET = Secret(b"fedcba9876543210fedcba9876543210")
 KEY, NEXT_KEY = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
-PASSWORD = credential("alice", "secret")
 LIFETIME_S = 600
 """Of the delegation token and the bearer token."""
 
@@ -57,7 +56,7 @@ class Deployment:
         now = node.wall_ms()
         end = now + LIFETIME_S * 1000
         token = DelegationToken("t", "User:alice", "User:alice", (), now, end, end, SECRET.name)
-        node.submit(PASSWORD, MakeToken(token))
+        node.submit(credential("alice", "secret"), MakeToken(token))
         self.hmac = b64encode(node.broker.tokens.password(token) or b"").decode()
         self.bearer = jwt.encode({**CLAIMS, "exp": end // 1000}, KEY, "ES256", {"kid": "k1"})
         users = ConsoleUsers(node.broker.authorizer, node.broker.authenticator)
@@ -182,6 +181,7 @@ CHANGES = (
 
 class RevocationTests(SynchronousTestCase):
     def setUp(self) -> None:
+        use_fast_hashing(self)
         self.keys = Path(self.mktemp())
 
     def test_every_authentication_against_every_change(self) -> None:

@@ -21,7 +21,7 @@ from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, NotAuthorised
 from tests.support.shared_clusters import shared
 
-TIER = "quick"
+TIER = "gate"
 
 KEY = ec.generate_private_key(ec.SECP256R1())
 """Of the identity provider, and of the authority for clients."""

@@ -17,7 +17,7 @@ from nebula.cluster.access.tokens import MAX_EACH, DelegationToken, DelegationTo
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.state import ClusterState
 from nebula.wire import errors
-from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient
+from tests.broker.kafka.auth.client import ALL_TOPICS, METADATA, LoginClient, use_fast_hashing
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
 from tests.support.tiers import in_tier
@@ -38,6 +38,7 @@ class Base(SynchronousTestCase):
     """A node of a secured cluster, and a client that is logged in as alice."""
 
     def setUp(self) -> None:
+        use_fast_hashing(self)
         self.node = ManualBroker(login="on")
         self.node.clock.wall_ms = lambda: int(self.node.clock.seconds() * 1000)  # type: ignore[method-assign]
         self.node.broker.tokens.secrets = lambda: (SECRET,)
