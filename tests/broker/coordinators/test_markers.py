@@ -96,6 +96,15 @@ class SenderTests(SynchronousTestCase):
         self.node.step_on()
         self.assertEqual((self.status("a"), self.node.asked), (TransactionStatus.COMPLETE_COMMIT, []))
 
+    def test_a_replaced_coordinator_sends_no_more_markers(self) -> None:
+        """If this failed, a former coordinator's marker could end a later transaction."""
+        self.commit("a")
+        self.node.clock.advance(0)
+        self.node.asked.pop()[2].errback(PeerGone("n2 died"))
+        self.node.transactions.shard("a").replica.stopped = True
+        self.node.step_on(0.2)
+        self.assertEqual(self.node.asked, [])
+
 
 class WriterTests(SynchronousTestCase):
     def test_a_slow_partition_does_not_hold_up_the_others(self) -> None:

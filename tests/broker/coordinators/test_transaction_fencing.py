@@ -1,8 +1,11 @@
 """What a transaction coordinator confirms, and which markers a partition's leader writes."""
 
+from unittest.mock import Mock
+
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.coordinators import transaction_shard
+from nebula.broker.calls.errors import PeerGone
+from nebula.broker.coordinators import calls, transaction_coordinators, transaction_shard
 from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S, MAX_TRANSACTION_TIMEOUT_MS
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.commands import DeleteTopic, SetConfigs
@@ -10,6 +13,7 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.delegation import MIN_PARTITIONS, Delegation
 from nebula.cluster.transactions.records import TOPIC as TRANSACTION_STATES
 from nebula.cluster.transactions.transitions import ProducerEpoch
+from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import NotLeading
 from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
@@ -147,6 +151,21 @@ class CoordinatorTests(CoordinatorTestCase):
         self.assert_ok(self.wait(self.commit()))
         found = [values(self.ask("OffsetFetch", 7, group_id=group), "committed_offset") for group in "abc"]
         self.assertEqual(found, [[5], [5], []])
+
+    def test_a_refused_batch_opens_its_transaction_but_is_not_stored(self):
+        """If this failed, an oversized batch would be acknowledged, or its producer would have nothing to abort."""
+        self.node.submit(SetConfigs("t", {"max.message.bytes": "100"}))
+        batch = build_batch(
+            [(None, bytes(200), (), 1)],
+            producer_id=self.producer["producer_id"],
+            producer_epoch=0,
+            base_sequence=0,
+            attributes=TRANSACTIONAL,
+        )
+        self.assert_errors(
+            self.wait(self.send_batch(batch, version=12, transactional_id="x")), errors.MESSAGE_TOO_LARGE
+        )
+        self.assertEqual((self.status(), self.replica().end.offset), ("Ongoing", 0))
 
 
 class MarkerTests(CoordinatorTestCase):
@@ -308,3 +327,32 @@ class PermitTests(CoordinatorTestCase):
         self.shard.replica.confirmed = lambda: fail(NotLeading("replaced"))
         for more in ({}, {"producer_epoch": 5}, {"version": 4, "verify_only": True}):
             self.assert_errors(self.add(0, **more), errors.NOT_COORDINATOR)
+
+
+class RemoteCoordinatorTests(ApiTestCase):
+    def test_a_batch_needs_the_coordinators_consent(self):
+        """If this failed, a leader would store a batch that another node's coordinator has refused or never seen."""
+        self.add_nodes()
+        self.node.create(TRANSACTION_STATES, replicas=("n2",))
+        self.node.cluster.hinted([(self.node.cluster.topic(TRANSACTION_STATES).partitions[0].group, 1, "n2")])
+        self.patch(transaction_coordinators, "ENTER_S", 0)
+        cases = (
+            (TRANSACTION_PARTITIONS - 1, 11, calls.enter_transaction),
+            (TRANSACTION_PARTITIONS, 11, calls.verify_transaction),
+            (TRANSACTION_PARTITIONS, 12, calls.delegate_transaction),
+        )
+        for number, (level, version, call) in enumerate(cases):
+            self.state.level = level
+            batch = build_batch(
+                [(None, b"", (), 1)], producer_id=number, producer_epoch=0, base_sequence=0, attributes=TRANSACTIONAL
+            )
+            for given, expected in (
+                (None, errors.NOT_ENOUGH_REPLICAS),
+                (errors.PRODUCER_FENCED, errors.INVALID_PRODUCER_EPOCH),
+                (errors.NONE, errors.NONE),
+            ):
+                result = given if call is calls.enter_transaction else (given, [])
+                self.node.call = Mock(return_value=fail(PeerGone("down")) if given is None else succeed(result))
+                self.assert_errors(self.wait(self.send_batch(batch, version=version, transactional_id="x")), expected)
+                self.assertEqual(self.node.call.call_args.args[:2], ("n2", call.name))
+            self.assertEqual(self.replica().end.offset, number + 1)

@@ -420,3 +420,12 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(listed["group_type"], "classic")
         old = self.join_classic(old["member_id"])
         self.assertEqual((old["generation_id"], old["leader"]), (3, old["member_id"]))
+
+    def test_one_lost_partition_refuses_a_stale_commit(self) -> None:
+        """If this failed, a member that kept some partitions could overwrite the offsets of those that it lost."""
+        self.beat("a", 0)
+        self.node.step_on(2)
+        self.beat("b", 0)
+        kept = self.beat("a", 2)["assignment"]["topic_partitions"]
+        self.assertEqual(self.beat("a", 2, topic_partitions=kept)["member_epoch"], 3)
+        self.assertEqual(self.commit("a", 2), [errors.STALE_MEMBER_EPOCH] * 4)

@@ -7,6 +7,8 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.coordinators import share_states
+from nebula.broker.coordinators.led_share_partitions import LATE_ACCEPT_S
+from nebula.broker.kafka.apis.share_rows import WITH_OTHERS
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.needed_levels import needed_level
 from nebula.cluster.shares import StoredSpan
@@ -14,6 +16,7 @@ from nebula.cluster.shares.records import ShareState
 from nebula.levels import FOURTH, THIRD
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
+from tests.support.simulator.broker import ManualBroker
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -249,3 +252,45 @@ class ConfigTests(QueueTestCase):
             ("cluster", "group.share.max.delivery.count.limit", FOURTH),
         ):
             self.assertEqual(needed_level(EditConfigs(scope, "g", ((name, "set", "5"),))), level)
+
+
+class WorkerTests(QueueTestCase):
+    partitions = 1
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.beat("m", 0, ["t"])
+        self.publish("job")
+        self.fetch("m", 0)
+
+    def test_a_last_delivery_waits_for_an_idle_worker(self) -> None:
+        """If this failed, a job that crashes workers would use up the deliveries of the jobs beside it."""
+        self.config("share.delivery.count.limit", "3")
+        self.acknowledge("m", 1, (0, 0, [RELEASE]))
+        self.fetch("m", 2)
+        self.acknowledge("m", 3, (0, 0, [RELEASE]))
+        busy = self.fetch("busy", 0, last_tries=WITH_OTHERS)
+        self.assertEqual((self.got(busy), busy["last_try"], busy["delivery_limit"]), ([], True, 3))
+        self.assertEqual(self.got(self.fetch("idle", 0)), [("job", 3)])
+
+    def test_a_worker_is_told_that_the_dead_letter_topic_is_missing(self) -> None:
+        """If this failed, a worker would reject jobs whose dead letters cannot be written."""
+        self.config("errors.deadletterqueue.topic.name", "dlq.t")
+        self.assertIn("no_dead_letter_topic", self.fetch("m", 1, last_tries=WITH_OTHERS))
+        self.node.create("dlq.t")
+        self.assertNotIn("no_dead_letter_topic", self.fetch("m", 2, last_tries=WITH_OTHERS))
+
+    def test_a_new_leader_waits_for_late_acknowledgements(self) -> None:
+        """If this failed, each leader change would repeat the jobs that workers are just finishing."""
+        self.node = ManualBroker(self.node.disk)
+        for _ in range(3):
+            self.node.step_on()
+        self.assertEqual(self.got(self.fetch("n", 0, accepts_late=True)), [])
+        self.node.step_on(LATE_ACCEPT_S)
+        self.assertEqual(self.got(self.fetch("n", 1, accepts_late=True)), [("job", 1)])
+
+    def test_a_forgotten_partition_delivers_nothing(self) -> None:
+        """If this failed, a member would acquire jobs of a partition that it no longer reads."""
+        self.publish("next")
+        forgotten = [{"topic_id": self.topic_id, "partitions": [0]}]
+        self.assertEqual(self.got(self.fetch("m", 1, forgotten_topics_data=forgotten)), [])

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import random
+from types import SimpleNamespace
 from typing import Any
 
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.fetch_sessions import EVICTION_S, SessionError, Sessions
+from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.kafka.share_sessions import MemberKey, ShareSessions
 from nebula.wire import errors
 from nebula.wire.bodies.core import FetchRequest, FetchRequestForgottenTopicsData, FetchRequestTopics
 
@@ -128,3 +131,17 @@ class SessionTests(SynchronousTestCase):
         self.assertEqual(self.begin(a=[0, 1, 2]), 0)
         self.refused(errors.FETCH_SESSION_ID_NOT_FOUND, 1, number, {"b": [0, 1, 2]})
         self.assertEqual((len(self.sessions), self.sessions.size), (0, 0))
+
+
+class ShareSessionTests(SynchronousTestCase):
+    def test_only_the_current_connection_or_a_limit_ends_a_session(self) -> None:
+        """If this failed, a member would lose its jobs when its former connection closes, or sessions be unbounded."""
+        ended, key = [], MemberKey("g", "m")
+        sessions = ShareSessions(ended.append, limit=1, partitions=1)
+        old, new = (sessions.begin(key, SimpleNamespace(at_close=set())) for _ in range(2))
+        self.assertEqual((sessions.is_open(old), old.connection.at_close, ended), (False, set(), []))
+        self.assertRaises(CallRefused, sessions.begin, MemberKey("h", "m"), new.connection)
+        topics = [{"topic_id": name, "partitions": [{"partition_index": 0}]} for name in (b"a", b"b")]
+        sessions.update(new, topics[:1], [])
+        self.assertRaises(CallRefused, sessions.update, new, topics, [])
+        self.assertEqual(ended, [key])

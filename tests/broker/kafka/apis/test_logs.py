@@ -1,6 +1,7 @@
 """DeleteRecords, ListOffsets and the other APIs for a node's logs."""
 
 from pathlib import Path
+from unittest.mock import Mock
 
 from nebula.broker.kafka.apis.logs import EARLIEST, EARLIEST_LOCAL, HIGH_WATERMARK, LATEST, LATEST_TIERED, MAX_TIMESTAMP
 from nebula.broker.upkeep.cleaner import Cleaner
@@ -147,6 +148,13 @@ class OffsetLookupTests(LogTestCase):
         response = self.ask("DescribeProducers", topics=[{"name": "t", "partition_indexes": [0, 1, 2]}])
         self.assert_errors(response, errors.UNKNOWN_TOPIC_OR_PARTITION)
         self.assertEqual(values(response, "producer_id", "producer_epoch", "current_txn_start_offset"), [7, 2, 3])
+
+    def test_a_failed_lookup_is_an_error(self):
+        """If this failed, a consumer would take an unreadable log for one without matching records."""
+        self.replica().offset_for_time = Mock(side_effect=OSError())
+        reported = self.replica().read_failed = Mock()
+        self.assert_errors(self.wait(self.look_up(0)), errors.KAFKA_STORAGE_ERROR)
+        self.assertTrue(reported.called)
 
 
 class LogDirectoryTests(LogTestCase):

@@ -2,6 +2,9 @@
 
 import json
 
+from twisted.internet.defer import Deferred, succeed
+
+from nebula.broker.kafka import schema_topic
 from nebula.broker.kafka.publish import PublishFailed
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.schema_topic import SCHEMAS_TOPIC
@@ -9,6 +12,8 @@ from nebula.cluster.access.acls import Operation
 from nebula.cluster.admission import CODECS, RecordsRefused, recompressed
 from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
+from nebula.levels import CONTEXT_SETTINGS
+from nebula.model import NotLeading
 from nebula.records.batch import CONTROL, TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
@@ -129,6 +134,18 @@ class RecordTests(ApiTestCase):
             response = self.assert_errors(self.ask("Fetch", version, topics=topics), errors.TOPIC_AUTHORIZATION_FAILED)
             self.assertEqual(values(response, "high_watermark", "records"), [0, b"", -1, b""])
 
+    def test_a_retry_is_acknowledged_like_its_original(self):
+        """If this failed, a retry would be confirmed before its original is committed, or with another time."""
+        replica = self.lead_replicated()
+        self.node.submit(SetConfigs("r", {"message.timestamp.type": "LogAppendTime"}))
+        batch, requests = record(producer_id=1, producer_epoch=0, base_sequence=0), []
+        for self.now_ms in (1000, 2000):
+            requests.append(self.send_batch(batch, "r"))
+            self.assertNoResult(requests[-1])
+        self.replicate(replica)
+        for pending in requests:
+            self.assertEqual(values(self.assert_ok(self.wait(pending)), "base_offset", "log_append_time_ms"), [0, 1000])
+
 
 class SchemaValidationTests(ApiTestCase):
     internal_topics = (SCHEMAS_TOPIC,)
@@ -185,6 +202,22 @@ class SchemaValidationTests(ApiTestCase):
             batch = build_batch([(key, value, (), 1), (*last, (), 1)])
             self.wait(self.send_batch(batch))  # may be refused for a lookup
             self.assert_errors(self.wait(self.send_batch(batch)), code)
+
+    def test_catching_up_reads_every_piece(self):
+        """If this failed, a node would call its schemas current after the first part of their topic."""
+        self.patch(schema_topic, "PIECE", 1)
+        self.assertEqual((self.wait(self.schemas.catch_up()), self.schemas.offset), (True, 3))
+
+    def test_settings_are_rewritten_only_for_the_level_that_needs_it(self):
+        """If this failed, an upgrade would be finalized without the registry's settings in their new form."""
+        self.wait(self.schemas.catch_up())
+        self.patch(type(self.schemas.store), "globalizing_records", lambda _store: [(b"key", b"value")])
+        before, level = CONTEXT_SETTINGS - 1, CONTEXT_SETTINGS
+        for self.state.level, goal, end in ((before, before, 3), (level, level, 3), (before, level, 4)):
+            self.wait(Deferred.fromCoroutine(self.schemas.prepare_level(goal)))
+            self.assertEqual(self.replica(SCHEMAS_TOPIC).high_watermark, end)
+        self.schemas.catch_up = lambda: succeed(False)
+        self.failureResultOf(self.schemas.prepare_level(level), NotLeading)
 
 
 class RestoreTests(ApiTestCase):

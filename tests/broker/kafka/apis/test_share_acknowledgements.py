@@ -1,6 +1,6 @@
 """The ACLs of share groups, their offset APIs, and when an acknowledgement is confirmed."""
 
-from twisted.internet.defer import fail
+from twisted.internet.defer import fail, succeed
 
 from nebula.broker.coordinators import led_share_partitions, share_states
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
@@ -210,6 +210,16 @@ class ShareOffsetTests(QueueTestCase):
             topics = [{"name": "t", "partitions": [{"partition_index": index, "writer": writer}]}]
             self.assert_ok(self.ask("OffsetCommit", 9, group_id="g", topics=topics))
         self.assert_errors(self.join(), errors.GROUP_ID_NOT_FOUND)
+
+    def test_lag_uses_the_start_and_end_of_a_remote_leader(self):
+        """If this failed, a queue would look empty when its partition's leader is elsewhere, or does not respond."""
+        self.add_nodes()
+        self.node.create("r", replicas=("n2",))
+        self.node.cluster.hinted([(self.node.cluster.topic("r").partitions[0].group, 1, "n2")])
+        self.reset(1, "r")
+        for row, expected in (((9, 0.0, 4), [4, 5]), (None, [1, -1])):
+            self.node.call = lambda *_call, row=row: succeed([row])
+            self.assertEqual(self.positions(), expected)
 
 
 class AcknowledgementTests(QueueTestCase):
