@@ -10,6 +10,7 @@ import shutil
 import tarfile
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import cached_property
 from pathlib import Path
 from tempfile import mkdtemp
 from unittest import mock
@@ -82,6 +83,9 @@ class BackupCase(SynchronousTestCase):
         self.directory = mkdtemp()
         self.addCleanup(shutil.rmtree, self.directory)
         self.place = BackupDirectory(os.path.join(self.directory, "kept"))
+        self.start_clusters()
+
+    def start_clusters(self):
         self.old, self.new = self.enterContext(Broker()), self.enterContext(Broker())
         self.client, self.other = self.old.client(), self.new.client()
 
@@ -94,6 +98,15 @@ class BackupCase(SynchronousTestCase):
 
 
 class BackupTests(BackupCase):
+    old = cached_property(lambda self: self.enterContext(Broker()))
+    new = cached_property(lambda self: self.enterContext(Broker()))
+    client = cached_property(lambda self: self.old.client())
+    other = cached_property(lambda self: self.new.client())
+
+    def start_clusters(self):
+        """Each cluster starts at its first use, because few of these tests need both."""
+
+    @in_tier("gate")
     def test_a_cluster_that_cannot_list_quotas(self):
         """Broken: Kafka before 2.6 could not be backed up at all."""
         self.fill("orders", 100)
@@ -156,6 +169,7 @@ class BackupTests(BackupCase):
                 "groups that it cannot see" in " ".join(back_up(bob, self.place, ["orders"]).notes), is_warned
             )
 
+    @in_tier("gate")
     def test_a_restore_fails_over_to_another_cluster(self):
         """Broken: the restore would report success, and would reset the configs and group offsets of
         the other cluster."""
@@ -408,6 +422,7 @@ class BackupTests(BackupCase):
         self.assertEqual((ran.code, made[0] in ran.out, made[2] in ran.err), (1, True, True))
         self.assertIn(made[2], back_up(self.client, self.place).notes[0])
 
+    @in_tier("gate")
     def test_after_a_wrong_clock(self):
         """If this failed, one backup with a future date would be restored in place of all later ones,
         which `--keep` would delete."""
@@ -418,6 +433,7 @@ class BackupTests(BackupCase):
         thin_out(self.place, 1)
         self.assertEqual(choose_catalog(self.place, None).records, 200)
 
+    @in_tier("gate")
     def test_into_a_smaller_open_cluster(self):
         """Broken: rights, or more replicas than there are nodes, leave the topics closed for good."""
         self.fill("orders", 100)
@@ -456,6 +472,7 @@ class BackupTests(BackupCase):
                 self.assertIn("no complete backup", str(self.assertRaises(BackupFailed, read)))
             self.assertRaises(Interrupted, back_up, self.client, self.place, told=interrupted)
 
+    @in_tier("gate")
     def test_thinned_out(self):
         """Broken: a directory would grow for ever, or lose records that a moment needs."""
         self.fill("orders")

@@ -10,6 +10,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress, StoredOffset
 from nebula.backup.schedule_reconciliation import hold_mirror, reconcile
 from nebula.backup.schema_ids import is_reservation
+from nebula.backup.state_writer import StateWriter
 from nebula.client import Node
 from nebula.client.core.acls import Acl
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
@@ -24,6 +25,7 @@ from nebula.errors.client import (
     NotLeader,
     PolicyViolation,
     TimedOut,
+    UnsupportedByBroker,
 )
 from nebula.levels import BACKUP_TIME
 from nebula.model import TopicPartition
@@ -229,6 +231,43 @@ class StateTests(MemoryCase):
         self.restore()
         self.assertEqual(self.new.of_groups, self.old.of_groups)
 
+    def test_a_source_without_a_quota_api(self):
+        """If this failed, a backup of an old Kafka would fail, or lose its ACLs with the quotas."""
+        before(self.old, "quotas", UnsupportedByBroker())
+        self.assertEqual(len(self.back_up(notes=["quotas are not backed up"]).catalog.rules), 2)
+
+    def test_a_group_that_has_some_of_its_positions(self):
+        """If this failed, a rerun would move a group back, leave out its other partitions, or hide the difference."""
+        writer = StateWriter(self.old)
+        self.assertTrue(writer.commit("g", dict.fromkeys((T0, T1), StoredOffset(0, "")), only_missing=True))
+        self.assertEqual([each.offset for each in self.old.committed["g"].values()], [2, 0])
+        self.assertTrue(writer.position("q", dict.fromkeys((T0, T1), ShareProgress(1, [])), only_missing=True))
+        self.assertEqual([len(each.spans) for each in self.old.shares["q"].values()], [1, 0])
+
+    def test_deleted_groups_are_not_carried_over(self):
+        """If this failed, one unreadable group would bring back the deleted ones."""
+        self.old.commit("gone", {T0: StoredOffset(1, "")})
+        self.back_up()
+        del self.old.committed["gone"], self.old.shares["q"]
+        before(self.old, "stored_offsets", TimedOut())
+        catalog = self.back_up(incomplete=["group g"]).catalog
+        self.assertEqual([*catalog.groups, *catalog.share_groups], ["g"])
+
+    def test_share_positions_that_acls_refuse(self):
+        """If this failed, topics would open without a share group's position, so that its jobs run again."""
+        self.back_up()
+        before(self.new, "begin_share", NotAuthorised())
+        self.assertRaisesRegex(BackupFailed, "the topics stay closed.* share group q", self.restore)
+        self.new.id = "old"
+        self.restore("t", notes=["not restored with -t: the positions of share group q"])
+
+    def test_one_refused_acl(self):
+        """If this failed, a refused ACL would keep a later denial from being restored."""
+        self.back_up()
+        before(self.new, "add_acls", PolicyViolation(), lambda acls: acls[0].allow)
+        self.restore(missing=["ACL User:ada"])
+        self.assertEqual(self.new.rules, self.old.rules[1:])
+
 
 class MirrorTests(MemoryCase):
     def setUp(self):
@@ -276,6 +315,15 @@ class MirrorTests(MemoryCase):
         hold_mirror(self.old, "t")
         ids = [self.old.topic(name).id.hex() for name in ("t", OWN)]
         self.assertEqual(TargetCopy.decode(self.old.own_configs(OWN)[UNRECONCILED]), ("t", *ids, [4]))
+
+    def test_patterns_of_several_mirrors(self):
+        """If this failed, a topic would wait for a mirror that matches only a part of its name, or miss its own."""
+        self.old.reports["mirrors"]["mirrors"] = [
+            OPTIONS | {"state": "active", "topics": each} for each in ("_sch", "t")
+        ]
+        self.back_up()
+        self.restore(notes=["part of a transaction: _schemas$"])
+        self.assertEqual(self.is_independent(), (True, False))
 
 
 class ScheduleTests(MemoryCase):
@@ -328,3 +376,11 @@ class ScheduleTests(MemoryCase):
         self.back_up()
         self.restore()
         self.assertEqual((self.new.own_configs(OWN).get(ORDINARY), self.pending()), ("true", [b"a", b"c"]))
+
+    def test_a_delivery_in_another_partition(self):
+        """If this failed, a record in a later partition would be delivered again after a restore."""
+        self.old.add_partitions("t", 2)
+        self.old.publish_later("t", None, b"c", 1, [(DELIVERY_ID, delivery_id("t", b"c", 2, NOW_MS))])
+        self.back_up()
+        self.restore(notes=["removed 2 schedules"])
+        self.assertEqual(self.pending(), [b"b"])

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.continuation import has_last_records
 from nebula.backup.making import choose_catalog, made_at, thin_out
+from nebula.backup.places import BackupDirectory
 from nebula.cluster.configs import RESTORING
 from nebula.errors.client import (
     NotAuthorised,
@@ -94,6 +96,21 @@ class ReadingTests(MemoryCase):
         self.back_up(notes=["no topic IDs"])
         self.assertEqual((self.restored(), self.new.text("u")), ("abcd", "wxyz"))
 
+    def test_a_clock_that_was_set_back(self):
+        """If this failed, the newest backup would sort first, and thinning would delete it."""
+        self.back_up()
+        self.back_up(after_s=59)
+        self.log.write("e")
+        self.back_up(after_s=-3600, notes=["this one is dated 2026-01-01T00-01-01Z"])
+        thin_out(self.place, 1)
+        self.assertEqual(self.restored(), "abcde")
+
+    def test_a_selection_has_whole_names(self):
+        """If this failed, -t would back up topics whose names contain the given one, or leave out its schedules."""
+        for name in ("t2", "__schedules.t", "__schedules.t2"):
+            self.old.create_topic(name, configs=COMPACTED)
+        self.assertEqual(list(self.back_up(["t"]).catalog.topics), ["t", "__schedules.t"])
+
 
 class HistoryTests(MemoryCase):
     def rewrite(self, offset, letters):
@@ -171,6 +188,17 @@ class HistoryTests(MemoryCase):
         self.rewrite(3, "xe")
         self.back_up(incomplete=DIVERGED)
 
+    def test_one_of_two_partitions_diverges(self):
+        """If this failed, a later partition would mix two histories, or stop the backup of the intact one."""
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("ab")
+        self.back_up()
+        self.log.write("e")
+        self.old.log(*T1).truncate(1)
+        self.old.log(*T1).write("xy")
+        self.back_up(incomplete=["t-1 from offset 2 on"])
+        self.assertEqual((self.restored(missing=["t-1"]), self.new.text(*T1)), ("abcde", "ab"))
+
 
 class CompactionTests(MemoryCase):
     def copied(self, letters, after_s=1):
@@ -231,6 +259,28 @@ class CompactionTests(MemoryCase):
         self.overtake(1000)
         self.back_up(incomplete=["any keys that t-0 compacted"])
 
+    def test_an_old_copy_with_one_unchanged_partition(self):
+        """If this failed, a quiet partition would keep a copy in use that has missed tombstones of the others."""
+        self.old.set_configs(None, {"log.cleanup.policy": "compact,delete"})
+        self.old.add_partitions("t", 2)
+        self.assertEqual([self.copied(""), self.copied("e"), self.copied("f", 86_400)], [4, 1, 6])
+        self.old.set_configs(None, {"log.cleanup.policy": None})
+        self.assertEqual(self.copied(""), 6)
+
+    def test_a_failure_while_compaction_is_caught_up_with(self):
+        """If this failed, a backup that lacks the last record of a key would be reported as complete."""
+        self.overtake(2)
+        before(self.old, "fetch", TimedOut(), lambda _tp, offset: offset == 5)
+        self.back_up(incomplete=["any keys that t-0 compacted"])
+
+    def test_a_copy_that_the_previous_backup_left_out(self):
+        """If this failed, a copy would be continued although its tombstones may have expired meanwhile."""
+        self.old.set_configs("t", COMPACTED)
+        self.old.create_topic("u")
+        self.back_up()
+        self.back_up(["u"], notes=["lacks topics"])
+        self.assertEqual(self.copied("e"), 5)
+
 
 class ThinningTests(MemoryCase):
     def test_only_unneeded_chunks_are_removed(self):
@@ -258,3 +308,31 @@ class ThinningTests(MemoryCase):
         """If this failed, --at would restore the newest records in place of older ones that it cannot find."""
         self.back_up()
         self.assertRaisesRegex(BackupFailed, "no backup from 2025-12", choose_catalog, self.place, "2025-12")
+
+    def test_each_partition_and_topic_keeps_its_own_chunks(self):
+        """If this failed, one partition's log start would delete another's chunks, or a deleted topic's would stay."""
+        self.place = BackupDirectory(self.mktemp())
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("x")
+        self.old.create_topic("gone").write("y")
+        self.back_up()
+        self.log.start = 4
+        del self.old.known["gone"]
+        self.back_up()
+        self.assertEqual([thin_out(self.place, most) for most in (2, 1)], [0, 3])
+        self.assertEqual((self.restored(1), len(list(Path(self.place.path, "topics").iterdir()))), ("x", 1))
+
+    def test_a_corrupt_catalog_between_intact_ones(self):
+        """If this failed, chunks that only an unreadable restore point needs would be deleted."""
+        made = [self.back_up().catalog.made for self.log.start in (0, 4, 4, 4)]
+        self.place.write(f"catalogs/{made[2]}.json", b"{")
+        self.assertEqual((thin_out(self.place, 3), made_at(self.place), len(self.chunks())), (1, made[1:], 1))
+
+    def test_a_check_covers_older_restore_points(self):
+        """If this failed, a check would pass although --at cannot restore a partition."""
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("x")
+        for self.old.log(*T1).start in (0, 1):
+            self.back_up()
+        self.bucket.delete(self.chunks()[1:])
+        self.assertRaisesRegex(BackupFailed, "01Z lacks offsets 0 to 0 of t-1", self.verify)

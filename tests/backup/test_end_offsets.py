@@ -14,7 +14,7 @@ from nebula.errors.client import (
     TimedOut,
 )
 from nebula.model import TopicPartition
-from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, before
+from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, before
 
 TIER = "quick"
 
@@ -86,6 +86,16 @@ class TransactionTests(MemoryCase):
         self.back_up(incomplete=["a check that it has all records"])
         self.restore(missing=["a check that it has all records"])
 
+    def test_a_marker_is_late_in_one_partition(self):
+        """If this failed, a backup would have a committed transaction in only one of its partitions."""
+        self.old.add_partitions("t", 2)
+        for tp in (T0, T1):
+            self.old.log(*tp).write("x", producer=1)
+        self.log.finish(1)
+        before(self.old, "pause", partial(self.old.log(*T1).finish, 1), times=1)
+        self.back_up()
+        self.assertEqual((self.restored(), self.new.text(*T1)), ("abcdx.", "x."))
+
 
 class DeliveryTests(MemoryCase):
     def setUp(self):
@@ -128,3 +138,9 @@ class DeliveryTests(MemoryCase):
         before(self.old, "fetch", partial(self.own.write, "a"), times=1)
         self.back_up(incomplete=["any schedules that"])
         self.back_up()
+
+    def test_a_target_without_a_leader(self):
+        """If this failed, a partition without a leader would be reported as backed up."""
+        self.report()
+        self.old.available_offsets = lambda partitions: self.old.offsets(set(partitions) - {T0})
+        self.back_up(incomplete=["t-0 from offset 0 on .it has no leader"])

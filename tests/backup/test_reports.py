@@ -29,3 +29,12 @@ class RefusalTests(SynchronousTestCase):
         notes: list[str] = []
         self.assertEqual(refusing("NEB-3103").tier_status("clicks", notes), {})
         self.assertRegex("".join(notes), r"^not verified: .*node 2 .* of clicks \(refused\)$")
+
+    def test_every_leader_is_asked_for_lost_objects(self):
+        """If this failed, a backup would miss the holes in partitions of other nodes."""
+        cluster = refusing("")
+        cluster.client.describe_topic.return_value.partitions = [mock.Mock(leader=node) for node in (1, 2, -1)]
+        row = {"stored_bytes": 1, "uploaded": 0, "local_start": 4, "holes": [[0, 2, "missing"], [2, 4, "unreadable"]]}
+        cluster.client.report.side_effect = [{"partitions": [row | {"partition": number}]} for number in (0, 1)]
+        found = [(each.is_foreign, each.is_compared, each.lost) for each in cluster.tier_status("t", []).values()]
+        self.assertEqual(found, [(False, True, [(0, 2, "missing")])] * 2)

@@ -6,11 +6,13 @@ import shutil
 from functools import partial
 from pathlib import Path
 
+from nebula.backup import rescue
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.rescue import WHILE_PUBLISHED, Rescue
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.survivor import Survivor
+from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.client.core.acls import Acl
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.commands import EditConfigs
@@ -26,7 +28,7 @@ from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, 
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, MemoryCluster, TextCase, before
 from tests.backup.test_registry_merge import schema
 from tests.broker.replicas.test_transactions import finish, record
-from tests.broker.upkeep.node import DatedNode
+from tests.broker.upkeep.node import DatedNode, JobsAtTurnEnd
 
 TIER = "quick"
 
@@ -218,6 +220,49 @@ class RecordTests(RescueCase):
         self.new.log(OWN).write("x")
         self.rescue(notes=[SUMMARY, "replace version 1 of a", "an existing registry", "follow them", "cancel`: 'x'"])
 
+    def test_a_refusal_stops_only_its_partition(self):
+        """If this failed, a rescue would take the wrong topics, or position groups without their records."""
+        for name in ("t2", "u"):
+            self.write(name, b"x", b"x")
+        self.write(OFFSETS, offset_key("g", *T0), offset_value(Committed(3, 0, "", 0)))
+        self.existing("bd")
+        self.rescue("t", "u", missing=["records of t-0"])
+        self.assertEqual((self.new.topics(), self.new.text("u"), self.new.committed), (["t", "u"], "x", {}))
+
+    def test_every_record_is_checked_before_the_first_is_sent(self):
+        """If this failed, a rescue would stop halfway at a record that the topic refuses."""
+        for value in (bytes(300), b"small"):
+            self.write("t", b"k", value)
+        self.existing("", {"max.message.bytes": "200"})
+        self.assertEqual(self.rescue("t", missing=["old offset 4"], notes=["keeps its configs"]).published, 0)
+
+    def test_records_that_only_resemble_the_rescued_ones(self):
+        """If this failed, a record would be left out because another has the same key, value or time."""
+        self.patch(rescue, "MAX_RECORDS_IN_FLIGHT", 2)
+        self.existing()
+        self.new.log().write("b", time_ms=NOW_MS - 1)
+        self.new.publish_later("t", b"b", b"b", headers=[("h", b"")])
+        self.new.publish_later("t", b"b", b"x")
+        self.assertEqual((self.rescue("t", notes=["follow them"]).published, self.new.text()), (3, "bbxbcd"))
+
+    def test_a_schedule_that_both_clusters_have_delivered(self):
+        """If this failed, a rescue would repeat a delivery whose copies differ only in their timestamps."""
+        self.write("t", None, b"x", [(DELIVERY_ID, b"1")])
+        self.existing("bcd")
+        self.new.publish_later("t", None, b"x", 0, [(DELIVERY_ID, b"1")], NOW_MS + 1)
+        self.assertEqual(self.rescue("t", missing=["would be repeated"]).published, 0)
+
+    def test_records_that_are_only_in_the_tier(self):
+        """If this failed, a rescue would leave out the oldest records without saying where they are."""
+        replica = self.node.replica()
+        replica.roll()
+        self.write("t", b"e", b"e")
+        replica.local_goal = 4
+        cleaner = Cleaner(JobsAtTurnEnd(self.node.turns), self.node.drain.call_replica, self.node.replicas.has)
+        self.node.result(cleaner.move, replica)
+        self.rescue("t", notes=[f"offsets 1 to 3 are only in tiered storage.* -t {self.topic_id}="])
+        self.assertEqual(self.new.text(), "e")
+
 
 class StateTests(RescueCase):
     def setUp(self):
@@ -272,3 +317,8 @@ class StateTests(RescueCase):
         self.existing("bx", {"retention.bytes": "9999"})
         self.rescue(notes=[SUMMARY, "follow them", "Its groups start before"])
         self.assertEqual((self.offsets(), self.new.shares["q"][T0]), ({"g": 1, "behind": 0, "ahead": 1}, (0, [])))
+
+    def test_a_selected_topic_brings_no_acls(self):
+        """If this failed, the rescue of one topic would bring back revoked ACLs and old defaults."""
+        self.rescue("t", notes=["replace those in the cluster: q"])
+        self.assertEqual((self.offsets()["g"], self.new.rules, self.new.defaults()), (2, [], {}))

@@ -9,7 +9,8 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.making import TIERED
 from nebula.backup.restore_notes import restore_notes
-from nebula.backup.restoring import WHILE_FILLED
+from nebula.backup.restoring import WHILE_FILLED, Restorer, TopicToRestore
+from nebula.client import Node
 from nebula.client.core.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
 from nebula.cluster.configs import FENCED, RESTORING
@@ -147,6 +148,35 @@ class FillingTests(MemoryCase):
                 self.assertRaisesRegex(BackupFailed, "belongs to the cluster other", self.restore, *topics)
                 self.assertEqual((self.new.text(), self.new.committed), (text, {}))
 
+    def test_every_step_checks_the_cluster(self):
+        """If this failed, a step of a restore would change another cluster that has taken over the address."""
+        restorer, wishes = Restorer(self.new, self.place, self.back_up().catalog), [TopicToRestore("t", "t")]
+        self.new.id = "other"
+        for step in (
+            partial(restorer.topics, wishes, int),
+            partial(restorer.open, wishes),
+            partial(restorer.groups_of, wishes),
+            restorer.groups,
+            restorer.access,
+            restorer.mirrors,
+            restorer.reconcile_schedules,
+        ):
+            self.assertRaisesRegex(BackupFailed, "belongs to the cluster other", step)
+        self.assertEqual(self.new.topics(), [])
+
+    def test_each_partition_gets_its_own_range(self):
+        """If this failed, a partition would be trimmed at another's log start, or a group capped at its end."""
+        self.old.set_configs("t", {"min.insync.replicas": "2"})
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("xy")
+        self.old.log(*T1).start = 2
+        self.old.commit("g", dict.fromkeys((T0, T1), StoredOffset(3, "")))
+        self.back_up()
+        before(self.new, "put_back", lambda: self.assertEqual(self.new.own_configs("t")["min.insync.replicas"], "1"))
+        self.restore()
+        self.assertEqual(self.new.offsets("t"), {0: (0, 4), 1: (2, 2)})
+        self.assertEqual([each.offset for each in self.new.committed["g"].values()], [3, 2])
+
 
 class RerunTests(MemoryCase):
     def test_closed_topics_that_differ(self):
@@ -226,6 +256,35 @@ class RerunTests(MemoryCase):
         self.restore("_schemas")
         self.assertEqual(self.new.own_configs("_schemas"), COMPACTED)
 
+    def test_an_open_topic_that_differs_in_one_partition(self):
+        """If this failed, a restore would take an unrelated topic for its own work, and report success."""
+        self.old.create_topic("u")
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("xy")
+        self.back_up()
+        for contents in ["abcd"], ["abcd", "x"], ["abcd", "?y"]:
+            self.new.known.clear()
+            self.new.create_topic("u", configs=WHILE_FILLED)
+            self.new.create_topic("t", len(contents))
+            for number, letters in enumerate(contents):
+                self.new.log("t", number).write(letters)
+            self.assertRaisesRegex(BackupFailed, "already has a topic 't'", self.restore)
+
+    def test_a_closed_topic_without_compaction_is_compared(self):
+        """If this failed, a restore would continue the records of another backup, or take over an opened topic."""
+        self.back_up()
+        self.new.create_topic("t", configs=WHILE_FILLED).write("xb")
+        self.assertRaisesRegex(BackupFailed, "a record at offset 0", self.restore)
+        self.new.set_configs("t", {RESTORING: "false"})
+        self.assertRaisesRegex(BackupFailed, "already has a topic", self.restore)
+
+    def test_tiering_is_switched_off_with_a_config_of_the_topic(self):
+        """If this failed, a config that only the closed topic has would delete restored records in the bucket."""
+        self.new.create_topic("t", configs=WHILE_FILLED | {TIERED: "true", "remote.log.delete.on.disable": "true"})
+        self.old.set_configs("t", {TIERED: "false"})
+        self.back_up()
+        self.assertRaisesRegex(BackupFailed, "switches tiered storage off", self.restore)
+
 
 class DefaultTests(MemoryCase):
     def test_defaults_of_the_new_cluster(self):
@@ -272,6 +331,25 @@ class DefaultTests(MemoryCase):
             self.new.set_node_configs(1, {"nebula.tier": tier})
             self.restore(notes=["keeps its grace period"] * is_kept)
             self.assertEqual(self.new.defaults()[GRACE_PERIOD.name], own if is_kept else "5000")
+
+    def test_a_default_policy_that_would_compact_other_topics(self):
+        """If this failed, a restore would switch compaction on for topics that it does not restore."""
+        self.old.set_configs(None, {"log.cleanup.policy": "compact"})
+        self.back_up()
+        for name, configs in ("plain", {}), ("own", {"cleanup.policy": "delete"}), ("__consumer_offsets", {}):
+            self.new.create_topic(name, configs=configs)
+        self.assertRaisesRegex(BackupFailed, r"could delete records of plain\.", self.restore)
+
+    def test_one_node_with_a_bucket_keeps_the_grace_period(self):
+        """If this failed, a restore would end the grace period because one node has no --tier."""
+        self.old.set_configs(None, {GRACE_PERIOD.name: "0"})
+        self.back_up()
+        self.new.members.append(Node(2, "127.0.0.1", 2))
+        self.new.set_node_configs(2, {"nebula.tier": "s3://tier"})
+        self.new.reports["levels"]["finalized"] = GRACE_PERIOD.since
+        self.new.set_configs(None, {GRACE_PERIOD.name: "1000"})
+        self.restore(notes=["keeps its grace period"])
+        self.assertEqual(self.new.defaults(), {GRACE_PERIOD.name: "1000"})
 
 
 class NoteTests(MemoryCase):

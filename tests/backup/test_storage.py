@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import stat
@@ -82,6 +83,21 @@ class BucketLockTests(MemoryCase):
             renewers[0].join(30)
         self.assertEqual(len(renewers), 1)
 
+    def test_a_live_lease_behind_an_expired_one(self):
+        """If this failed, the lease of a killed command would let two commands write at once."""
+        for self.bucket.now_ms, name in (0, "a"), (EXPIRY_S * 1000, "b"):
+            self.bucket.put(LEASES + name, b"")
+        self.assertRaisesRegex(BackupFailed, "locks/b", self.place.alone().__enter__)
+        self.assertIn(LEASES + "b", self.bucket.objects)
+
+    def test_removals_in_several_requests(self):
+        """If this failed, files would be reported as removed and stay, or chunks could go before their catalog."""
+        self.patch(places, "DELETED_AT_ONCE", 2)
+        requests = []
+        self.bucket.delete = requests.append
+        self.assertEqual(self.place.remove(["catalogs/a", "topics/a", "topics/b", "topics/c"]), 4)
+        self.assertEqual(list(map(len, requests)), [1, 2, 1])
+
 
 class FileTests(SynchronousTestCase):
     def test_permissions(self):
@@ -122,6 +138,14 @@ class FileTests(SynchronousTestCase):
             with mock.patch("os.fsync", lambda fd, sizes=sizes: sizes.append(os.fstat(fd).st_size)):
                 place_at(self.mktemp() + name).write("catalogs/a", b"1")
             self.assertEqual((len(sizes), sizes[0] > 0), (syncs, True))
+
+    def test_a_lock_that_fails(self):
+        """If this failed, a backup would run unlocked after an error, or not at all on a file system without locks."""
+        place = place_at(self.mktemp())
+        self.patch(places, "try_lock", mock.Mock(side_effect=[OSError(errno.EIO, ""), OSError(errno.ENOLCK, "")]))
+        self.assertRaises(OSError, place.alone().__enter__)
+        with place.alone():
+            self.assertEqual(place.names(), [])
 
 
 class ChunkTests(MemoryCase):

@@ -180,6 +180,19 @@ class ReferenceTests(TieredCase):
                 (len(found.faults), found.unverified), (0, ["offsets 0 to 1 of t-0"]) if configs else (1, [])
             )
 
+    def test_the_tier_must_have_every_referenced_topic(self):
+        """If this failed, a bucket with only some of the tiered topics would pass for the backup's tier."""
+        catalog = self.back_up().catalog
+        catalog.topics["u"] = replace(catalog.topics["t"], id="f" * 32)
+        for end, expected in (0, True), (1, False):
+            catalog.tier_ends["u"] = {"0": end}
+            self.assertEqual(TierListing(self.place, "old").has_topics_of(catalog), expected)
+
+    def test_an_empty_object_is_no_copy(self):
+        """If this failed, a backup would refer to an object that a crashed store has left empty."""
+        self.bucket.put(self.objects[2], b"")
+        self.assertEqual((self.back_up().left, self.restored(notes=None)), (4, "abcdefgh"))
+
 
 class RecoveryTests(TieredCase):
     def test_positions(self):

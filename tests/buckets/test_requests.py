@@ -114,3 +114,17 @@ class RequestTests(SynchronousTestCase):
         self.assertEqual(
             [self.setting("config")[key] for key in ("disable_bulk_delete", "sse_kms_key_id")], ["true", "key"]
         )
+
+    def test_a_write_that_fails_again_with_a_checksum(self):
+        """If this failed, an object that the store has refused twice would count as uploaded."""
+        self.store.put.side_effect = [OSError("Content-MD5 is required"), OSError("AccessDenied")]
+        self.assertRaisesRegex(StoreError, "AccessDenied", self.bucket.put, "a", b"")
+
+    def test_missing_objects_do_not_stop_a_deletion(self):
+        """If this failed, a repeated deletion would fail, or a missing bucket would count as emptied."""
+        self.bucket.put("b", b"")
+        self.store.delete.side_effect = [OSError("NoSuchKey"), OSError("NoSuchKey"), mock.DEFAULT]
+        self.bucket.delete(["a", "b"])
+        self.assertEqual(self.names(""), [])
+        self.store.delete.side_effect = FileNotFoundError("NoSuchBucket")
+        self.assertRaises(StoreError, self.bucket.delete, ["a"])

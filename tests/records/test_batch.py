@@ -11,11 +11,15 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import InvalidBatch, Voter
 from nebula.records import control
 from nebula.records.batch import (
+    CONTROL,
     CRC_FROM,
     HEADER,
     HEADER_SIZE,
+    HORIZON,
+    LOG_APPEND_TIME,
     MAX_RECORDS,
     PER_BYTE,
+    TRANSACTIONAL,
     RefusedBatch,
     check_produced,
     crc_ok,
@@ -46,6 +50,7 @@ class BatchTests(SynchronousTestCase):
             [(r.key, r.value, r.timestamp) for r in theirs], [(k, v, 5 + i) for i, (k, v) in enumerate(pairs)]
         )
 
+    @in_tier("gate")
     @given(st.lists(st.tuples(maybe, st.integers(-(2**40), 2**40)), min_size=1, max_size=200), st.integers(0, 4))
     def test_a_glance(self, rows: list[tuple[bytes | None, int]], codec: int) -> None:
         """If this failed, a topic would refuse good records, or keep them for another time than they have."""
@@ -65,7 +70,8 @@ class BatchTests(SynchronousTestCase):
     @given(st.binary(max_size=200))
     def test_garbage_is_refused(self, data: bytes) -> None:
         """If this failed, hostile bytes would raise something nobody catches."""
-        for read in (read_header, read_records, lambda d: list(walk(d)), lambda d: check_produced(d, max_bytes=1000)):
+        self.assertRaises(RefusedBatch, check_produced, data, max_bytes=1000)
+        for read in (read_header, read_records, lambda d: list(walk(d))):
             try:
                 read(data)
             except InvalidBatch:
@@ -145,3 +151,66 @@ class BatchTests(SynchronousTestCase):
         self.assertEqual(seen, [(5, 8, 2, 3, False), (8, 9, 2, 0, False), (9, 10, 2, 1, False)])
         self.assertTrue(all(crc_ok(given, at) for at, _h in walk(given)))
         self.assertEqual(control.without_voters(bytes(before)), [before])
+
+    def changed(self, **fields):
+        """A batch of two records, dated 5 and 6, with other header fields and a correct checksum."""
+        batch = build_batch([(b"k", b"v", (), 5), (b"k", b"v", (), 6)])
+        HEADER.pack_into(batch, 0, *read_header(batch)._replace(**fields))
+        batch[CRC_FROM - 4 : CRC_FROM] = crc32c(bytes(batch[CRC_FROM:])).to_bytes(4)
+        return batch
+
+    def test_the_shortcut_takes_no_invalid_batch(self):
+        """If this failed, one of the two paths of a produce request would acknowledge an invalid batch."""
+        good = self.changed()
+        for batch, reason in (
+            (self.changed(base_offset=1), "invalid_record"),
+            (self.changed(count=1), "invalid_record"),
+            (self.changed(count=3), "invalid_record"),
+            (self.changed(count=0, last_offset_delta=-1), "invalid_record"),
+            (self.changed(producer_id=0), "invalid_record"),
+            (self.changed(attributes=CONTROL | TRANSACTIONAL), "invalid_record"),
+            (self.changed(attributes=5), "unsupported_codec"),
+            (self.changed(magic=1), "no_batch"),
+            (self.changed(length=len(good)), "corrupt"),
+            (self.changed(length=HEADER_SIZE), "no_batch"),
+            (good + good, "no_batch"),
+            (good[:-1] + b"?", "corrupt"),
+            (good[: HEADER_SIZE - 1], "no_batch"),
+        ):
+            self.assertEqual(self.assertRaises(RefusedBatch, check_produced, batch, max_bytes=1000).reason, reason)
+            self.assertIsNone(plain_batch(batch, 1000, 0, 9), batch)
+
+    def test_the_limits_of_the_shortcut(self):
+        """If this failed, a batch would bypass the checks of its size, its timestamps or its transaction."""
+        good = self.changed(producer_id=0, base_sequence=0)
+        size = len(good)
+        self.assertEqual(plain_batch(good, size, 5, 6), check_produced(good, max_bytes=size))
+        self.assertRaises(RefusedBatch, check_produced, good, max_bytes=size - 1)
+        for limits in (size - 1, 5, 6), (size, 6, 6), (size, 5, 5):
+            self.assertIsNone(plain_batch(good, *limits), limits)
+        for fields in (
+            {"attributes": TRANSACTIONAL},
+            {"attributes": LOG_APPEND_TIME},
+            {"base_timestamp": 10},
+            {"base_timestamp": -1, "max_timestamp": -1},
+        ):
+            self.assertIsNone(plain_batch(self.changed(**fields), size, -9, 9), fields)
+
+    def test_the_newest_timestamp(self):
+        """If this failed, retention would go by an understated timestamp, or by a delete horizon."""
+        headers = (
+            read_header(self.changed(base_timestamp=9, attributes=each)) for each in (0, HORIZON, LOG_APPEND_TIME)
+        )
+        self.assertEqual([each.newest_ms for each in headers], [9, 6, 6])
+
+    def test_transaction_markers(self):
+        """If this failed, an abort or an unknown control record would be taken for a commit."""
+        for end in control.TransactionEnd(True, 3), control.TransactionEnd(False, 4):
+            self.assertEqual(control.read_end(control.end_batch(7, 0, end, 0)), end)
+        for key in (None, control.VOTERS_KEY):
+            self.assertRaises(InvalidBatch, control.read_end, build_batch([(key, bytes(6), (), 0)]))
+
+    def test_a_client_cannot_imitate_a_membership_change(self):
+        """If this failed, an ordinary record with the key of a membership change would be taken for one."""
+        batch = build_batch([(control.VOTERS_KEY, b"{}", (), 0)])
+        self.assertFalse(control.is_voters(batch, read_header(batch)))

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import InvalidBatch
-from nebula.records.batch import HORIZON, crc_ok, read_header, stamp
+from nebula.records.batch import HORIZON, LOG_APPEND_TIME, TRANSACTIONAL, crc_ok, read_header, stamp
 from nebula.records.compaction import (
     compact_batch,
     filler_batch,
@@ -18,6 +18,7 @@ from nebula.records.compaction import (
     with_later_horizon,
 )
 from nebula.records.record import Record, build_batch, read_records
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -84,6 +85,26 @@ class BatchTests(SynchronousTestCase):
         """Broken: a topic that is compacted since today keeps what can never be replaced."""
         self.assertEqual([r.key for r in records(run(batch((None, b"x"), (b"a", b"1")), {b"a": 1}))], [b"a"])
 
+    def test_keys_and_values_that_are_easily_confused(self):
+        """If this failed, compaction would take an empty key or value for none, or two long keys for one."""
+        data = batch((b"", b"1"), (b"a", b""), (b"k" * 40 + b"1", b"1"))
+        self.assertIs(run(data, {b"k" * 40 + b"2": 9}), data)
+
+    def test_aborted_and_undecodable_batches(self):
+        """If this failed, aborted records would become visible, or records that cannot be decoded be deleted."""
+        data = batch((b"a", b"1"), producer_id=7, attributes=TRANSACTIONAL)
+        self.assertIsNone(run(data, {}, aborted=True))
+        header = read_header(run(data, {}, aborted=True, needed=True))
+        self.assertEqual((header.count, header.producer_id, header.is_transactional), (0, 7, False))
+        not_gzip = batch((b"a", b"1"), attributes=1)
+        self.assertIs(run(not_gzip, {b"a": 9}), not_gzip)
+
+    def test_the_timestamp_of_a_rewritten_batch(self):
+        """If this failed, retention would delete a compacted batch too early, or its append time would change."""
+        for attributes, newest_ms in (0, 1001), (LOG_APPEND_TIME, 1002):
+            data = batch((b"a", b"1"), (b"b", b"2"), (b"c", b"3"), attributes=attributes)
+            self.assertEqual(read_header(run(data, {b"c": 9})).max_timestamp, newest_ms)
+
 
 class TombstoneTests(SynchronousTestCase):
     """Keys without values."""
@@ -121,6 +142,15 @@ class TombstoneTests(SynchronousTestCase):
         self.assertEqual([r.key for r in records(last)], [b"b"])
         self.assertEqual(records(last), read_records(data)[1:])
 
+    def test_a_bound_inside_a_batch(self):
+        """If this failed, a tombstone would go before the older records of its key, or its horizon would move."""
+        marked = run(batch((b"a", None), (b"b", None)), {})
+        for bound in ("below", "settled"):
+            kept = run(marked, {}, now_ms=NOW + 500, **{bound: 1})
+            self.assertEqual(
+                ([each.key for each in records(kept)], read_header(kept).base_timestamp), ([b"b"], NOW + 500)
+            )
+
 
 class FillerTests(SynchronousTestCase):
     """Batches that only cover offsets."""
@@ -140,6 +170,7 @@ class FillerTests(SynchronousTestCase):
 class PropertyTests(SynchronousTestCase):
     """Whatever is in a batch."""
 
+    @in_tier("gate")
     @given(
         st.lists(
             st.tuples(st.binary(max_size=20), st.one_of(st.none(), st.binary(max_size=9))), min_size=1, max_size=9

@@ -81,3 +81,8 @@ class LetterTests(SynchronousTestCase):
     def test_the_advice_skips_one_letter(self):
         """If this failed, the printed command would skip a genuine letter, or none."""
         self.assertIn("-t dlq -p 2 --to 8 ", untrusted_text("dlq", 2, 7, "t", WriterAccess.NONE))
+
+    def test_only_the_named_user_and_operation_count(self):
+        """If this failed, DESCRIBE, or the ACL of a user or host with a similar name, would permit a resend."""
+        for rule in ("+ann describe", "+an all", "+anna all", "+ann all h", "+ann all h10"):
+            self.assertIs(access_of_writers(rules("+ann write h1"), rules(rule)), WriterAccess.NONE, rule)

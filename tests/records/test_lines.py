@@ -9,8 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.records import lines
 from nebula.records.json_text import dumps, fits_double, loads, members
 from nebula.records.lines import MAX_HEADERS, format_line, parse_line
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -42,6 +44,7 @@ class LineTests(SynchronousTestCase):
         for source in ('{"h": 1, "h": null}', '[["h", "1"], ["h", null]]', table, json.dumps(table)):
             self.assertEqual(parsed(f'{{"value": 1, "headers": {source}}}').headers, [("h", b"1"), ("h", None)])
 
+    @in_tier("gate")
     def test_header_limit(self) -> None:
         """If this failed, one line could take hundreds of megabytes, or the documented limit would be off by one."""
         line = json.dumps({"value": 1, "headers": [["h", None]] * MAX_HEADERS})
@@ -68,6 +71,18 @@ class LineTests(SynchronousTestCase):
             ', "key": ' + "[" * 100_000: "nested too deeply",
         }.items():
             self.assertIn(cause, str(self.assertRaises(ValueError, parsed, '{"value": 1' + rest)))
+
+    def test_values_beyond_the_limits(self):
+        """If this failed, a line would be published with dropped headers, or with a rounded partition or timestamp."""
+        self.patch(lines, "MAX_HEADERS", 2)
+        for field, valid, *invalid in (
+            ("headers", [["h", 1]] * 2, [["h", 1]] * 3),
+            ("partition", 0, -1, 0.5, 1 << 31),
+            ("timestamp", 0, -2, 0.5, 1 << 62),
+        ):
+            self.assertIn(field, parsed(json.dumps({"value": 1, field: valid})).fields)
+            for each in invalid:
+                self.assertRaises(ValueError, parsed, json.dumps({"value": 1, field: each}))
 
 
 class JsonTextTests(SynchronousTestCase):

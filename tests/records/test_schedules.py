@@ -20,6 +20,7 @@ from nebula.records.schedules import (
     Schedule,
     delivery_id,
     due_times,
+    target_of,
 )
 
 TIER = "quick"
@@ -83,6 +84,11 @@ class FormatTests(SynchronousTestCase):
         """If this failed, a schedule would be removed because another one was delivered."""
         self.assertEqual(len({delivery_id(*each) for each in product("tu", (b"a", b"b"), (0, 1), (DUE, DUE + 1))}), 16)
 
+    def test_only_the_prefix_makes_a_schedule_topic(self):
+        """If this failed, a topic with a similar name would get the ACLs of another, and be deleted with it."""
+        names = "__schedules.a.b", "my__schedules.a", "__schedules_a", "__schedules.__schedules.a"
+        self.assertEqual(list(map(target_of, names)), ["a.b", "", "", "__schedules.a"])
+
 
 class HistoryTests(SynchronousTestCase):
     def test_a_pending_schedule_that_the_target_has(self):
@@ -123,3 +129,15 @@ class HistoryTests(SynchronousTestCase):
         self.assertEqual(found.confirmed_ends, {1: 4})
         self.assertEqual(history(None, delivered(b"a"), receipt(0, 2, {0: 10})).losses("t"), [])
         self.assertEqual([TargetCopy.decode(text) for text in (COPY.encode(), "{}")], [COPY, None])
+
+    def test_several_receipts(self):
+        """If this failed, a later receipt would confirm an earlier delivery, or outdated ends be trusted."""
+        first = scheduled(b"a"), delivered(b"a"), receipt(1, 1, {0: 11, 1: 4}), scheduled(b"b"), delivered(b"b")
+        for target, again, ends in ("target", [0], {0: 2, 1: 4}), ("restored", [], {0: 2}):
+            found = history(*first, receipt(4, 1, {0: 2}, target, "other schedules"))
+            self.assertEqual((list(found.corrections(())[1]), found.confirmed_ends), (again, ends))
+
+    def test_a_reused_schedule_id(self):
+        """If this failed, the delivery of an earlier schedule would cancel the one that has replaced it."""
+        found = history(scheduled(b"a"), scheduled(b"a"))
+        self.assertEqual([found.corrections({delivery_id("t", b"a", at, DUE)})[0] for at in (0, 1)], [[], [b"a"]])

@@ -4,8 +4,9 @@ from dataclasses import astuple
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.model import DecodeError
+from nebula.model import DecodeError, Position, Voter
 from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL, read_header
+from nebula.records.entries import StartRecord
 from nebula.records.history import is_same_batch
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import (
@@ -81,3 +82,20 @@ class MetadataTests(SynchronousTestCase):
         ):
             self.assertIs(is_same_batch(header._replace(**changes), 2, header.crc), expected, changes)
         self.assertEqual([is_same_batch(None, 2, header.crc), is_same_batch(header, 2, 0)], [None, None])
+
+    def test_start_records(self):
+        """If this failed, a restart would hide cold records, show deleted ones, or accept a corrupt log start."""
+        for visible, tiered, newest_ms, start in (-1, False, None, 5), (7, False, None, 7), (2, True, 0, 2):
+            record = StartRecord(
+                Position(1, 5),
+                ((1, 0),),
+                (Voter("n1", "a"),),
+                (Voter("n2", "b"),),
+                b"",
+                b"state",
+                visible,
+                tiered,
+                newest_ms,
+            )
+            self.assertEqual((StartRecord.decode(record.encode()), record.log_start), (record, start))
+            self.assertRaises(DecodeError, StartRecord.decode, record.encode().replace(b"n1", b"n3"))

@@ -55,13 +55,15 @@ class Objects(unittest.SynchronousTestCase):
                 offset = rng.randrange(100, end)
                 below = rng.randint(offset, end + 5)
                 max_bytes = rng.choice([1, 5000, 100_000, 1 << 30])
-                expected, expected_end = b"", offset
+                expected, expected_end = bytearray(), offset
                 for batch, header in zip(stored, headers, strict=True):
                     if header.end_offset > below or (expected and len(expected) + len(batch) > max_bytes):
                         break
                     if header.end_offset > offset:
-                        expected, expected_end = expected + batch, header.end_offset
-                self.assertEqual(tier_object.read(offset, max_bytes, below), (expected, expected_end))
+                        expected += batch
+                        expected_end = header.end_offset
+                found, found_end = tier_object.read(offset, max_bytes, below)
+                self.assertEqual((bytes(found), found_end), (expected, expected_end))
                 time = rng.randrange(90, end + 60)
                 later = ((r.timestamp, r.offset) for r in records if r.timestamp >= time and r.offset >= offset)
                 self.assertEqual(tier_object.offset_for_time(time, offset), next(later, None))
@@ -89,6 +91,13 @@ class Objects(unittest.SynchronousTestCase):
             changed = [*stored[:number], batch[:-1] + bytes([batch[-1] ^ 1]), *stored[number + 1 :]]
             self.assertRaises(InvalidBatch, written, [b"".join(changed)])
         self.assertRaises(InvalidBatch, written, [stored[0], stored[2]])
+
+    def test_the_edges_of_aborted_transactions_and_terms(self):
+        """If this failed, a read would miss an aborted transaction at its edge, or an object would span two terms."""
+        first, second = filler_batch(0, 9, 3), filler_batch(9, 10, 4)
+        aborted = [(1, 0, 4), (2, 5, 8)]
+        self.assertEqual(TierObject(*written([first], aborted)).between(4, 6), aborted)
+        self.assertRaises(InvalidBatch, written, [first + second])
 
 
 class Names(unittest.SynchronousTestCase):

@@ -378,3 +378,9 @@ class ManualMirrorCase(SynchronousTestCase):
             found, _offsets = self.result(read_committed(replica, replica.log_start, replica.high_watermark))
         records = (record for _header, batch in found for record in read_records(batch))
         return {each.offset: b"=".join(filter(None, (each.key, each.value))).decode() for each in records}
+
+    def add_partition(self, *records):
+        """Add a partition to the source's topic `orders`, and return it."""
+        self.source.topics["orders"].partitions.append(added := SourcePartition())
+        added.publish(*records)
+        return added

@@ -84,6 +84,15 @@ class AclTests(ManualMirrorCase):
             self.next_round()
             self.assertEqual((bool(self.status()["obstacles"]), self.state.access.acls.rules), (is_error, rules(DENY)))
 
+    def test_an_own_acl_that_the_source_had_too(self):
+        """If this failed, the source could remove a denial that was set here."""
+        self.node.submit(AddRules(tuple(rules(DENY))))
+        self.source.acls = [ALLOW, DENY]
+        self.follow(access=True)
+        self.source.acls = []
+        self.next_round()
+        self.assertEqual(self.state.access.acls.rules, rules(DENY))
+
 
 class UserTests(ManualMirrorCase):
     def salts(self):
@@ -133,6 +142,18 @@ class QuotaTests(ManualMirrorCase):
         self.node.submit(AlterQuotas((("user", "removed"),), ((RATE, 1.0),)))
         self.next_round()
         self.assertIn("keeps 2 quotas that", self.notes())
+
+    def test_limits_of_one_user_are_copied_apart(self):
+        """If this failed, removing one limit at the source would remove or keep the user's other limits."""
+        self.node.submit(AlterQuotas((("user", "alice"),), (("request_percentage", 1.0),)))
+        self.source.quotas = {"alice": {RATE: 5.0, "consumer_byte_rate": 5.0}}
+        self.follow(access=True)
+        for self.source.quotas["alice"] in {RATE: 5.0, "consumer_byte_rate": 6.0}, {RATE: 5.0}:
+            self.next_round()
+            self.assertEqual(
+                list(self.state.access.quotas.rows.values()),
+                [{"request_percentage": 1.0, **self.source.quotas["alice"]}],
+            )
 
 
 class GroupConfigTests(ManualMirrorCase):

@@ -2,12 +2,12 @@
 
 from types import SimpleNamespace
 
-from twisted.internet.defer import Deferred, ensureDeferred
+from twisted.internet.defer import Deferred, ensureDeferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors import sources
-from nebula.broker.mirrors.compaction_changes import CLOSE_S, CompactionChanges
+from nebula.broker.mirrors.compaction_changes import CLOSE_S, CompactionChanges, PossibleLosses
 from nebula.broker.mirrors.comparison import STILL_S, Comparison, Stillness
 from nebula.broker.mirrors.log_comparison import FRESH_S, LogComparison
 from nebula.broker.mirrors.polled_jobs import LEASE_S, MAX_JOBS, WAIT_S, PolledJobs
@@ -38,6 +38,36 @@ class ObstacleTests(SynchronousTestCase):
         ):
             stillness.observe({"orders": value}, ended, found := Comparison(began, True))
             self.assertEqual([each.kind for each in found.obstacles], expected, began)
+
+    def test_an_acceptance_names_one_kind_and_one_subject(self):
+        """If this failed, --accept would cover topics with similar names, or other differences of its topic."""
+        found = Comparison(0, True)
+        for kind, topic in ("lag", "order"), ("lag", "orders"), ("lag", "orders2"), ("starts", "orders"):
+            found.add(kind, "differs", topic)
+        self.assertEqual(
+            found.blocking(["lag:orders"]), ["differs: order and orders2 [lag]", "differs: orders [starts]"]
+        )
+
+    def test_a_comparison_clears_only_the_state_that_it_saw(self):
+        """If this failed, one equal comparison would excuse later losses, or run while records still arrive."""
+        losses, topic = (
+            PossibleLosses(),
+            SimpleNamespace(name="orders", configs={}, partitions=[SimpleNamespace(group=1)]),
+        )
+        for end, loss_ms, is_behind, expected in (
+            (3, 0, True, "lag losses"),
+            (3, 0, False, "losses checking"),
+            (3, 0, False, ""),
+            (4, 0, False, "losses checking"),
+            (4, 1, False, "losses checking"),
+        ):
+            found = Comparison(0, True)
+            if is_behind:
+                found.add("lag", "behind")
+            losses.report(topic, ORDERS, (end, loss_ms), found, ())
+            losses.end_round(found)
+            self.assertEqual(" ".join(each.kind for each in found.obstacles), expected)
+            self.successResultOf(losses.compare(lambda _group: succeed((end, ""))))
 
 
 class LogRangeTests(SynchronousTestCase):
@@ -119,6 +149,13 @@ class CompactionChangeTests(SynchronousTestCase):
             changes.note_configs("orders", 0)
             changes.note_lags({ORDERS: {"lag_seconds": lag}}, pause)
             self.assertEqual(changes.may_differ("orders", {}, compacted(3600), pause + 1), expected, (lag, pause))
+
+    def test_one_lagging_partition_ends_close_following(self):
+        """If this failed, an up-to-date partition would hide that another may have missed tombstones."""
+        changes = CompactionChanges()
+        changes.note_configs("orders", 0)
+        changes.note_lags({ORDERS: {"lag_seconds": 0}, ORDERS._replace(partition=1): {"lag_seconds": None}}, 1)
+        self.assertTrue(changes.may_differ("orders", {}, compacted(3600), 1))
 
 
 class PolledJobTests(SynchronousTestCase):

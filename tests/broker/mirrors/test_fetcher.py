@@ -9,11 +9,11 @@ from nebula.broker.mirrors.tail_comparison import read_committed
 from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirrorLoss, SetMirror, SetMirroredLogs
 from nebula.errors.client import ConnectionLost
 from nebula.model import NotLeading
-from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL
-from nebula.records.compaction import WIDEST
+from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL, read_header
+from nebula.records.compaction import WIDEST, compact_batch
 from nebula.records.record import read_records
 from nebula.wire import errors
-from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore
+from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore, batch_of
 
 TIER = "quick"
 
@@ -162,6 +162,16 @@ class CopyTests(ManualMirrorCase):
         self.run_for(1)
         self.assertEqual(self.records()[3], "d=4")
 
+    def test_a_local_log_that_cannot_be_read(self):
+        """If this failed, copying would resume without a comparison, or the disk error would go unreported."""
+        self.follow()
+        self.restart()
+        replica, reported = self.replica(), []
+        replica.await_batches, replica.read_failed = lambda *_: fail(OSError("bad sector")), reported.append
+        self.log.publish("d=4")
+        self.run_for(2)
+        self.assertEqual((self.partition()["state"], replica.end.offset, bool(reported)), ("failing", 3, True))
+
 
 class LagTests(ManualMirrorCase):
     def lag(self):
@@ -230,6 +240,16 @@ class LagTests(ManualMirrorCase):
         self.node.step_on(20)
         self.assertEqual((self.lag(), self.status()["lag_seconds"]), ((True, 0, 0), 0))
 
+    def test_the_lag_of_several_partitions(self):
+        """If this failed, one healthy partition would hide the lag or the failure of another."""
+        second = self.add_partition("a=1", "b=2")
+        self.log.open_from, second.open_from = 2, 0
+        self.follow()
+        self.assertEqual(self.lag(), (True, 3, 3))
+        self.log.open_from, second.fetch_error = None, errors.TOPIC_AUTHORIZATION_FAILED
+        self.run_for(1.5)
+        self.assertEqual((self.lag(), self.status()["lag_seconds"] > 5), ((False, 0, None), True))
+
 
 class LossTests(ManualMirrorCase):
     def test_records_from_before_the_first_copy_are_no_loss(self):
@@ -296,6 +316,18 @@ class LossTests(ManualMirrorCase):
         self.node.submit(ReportMirrorLoss(self.replica().group, START_MS, tombstones=True))
         self.source.failures["fetch_batches"] = ConnectionLost("reset")
         self.assertFalse(self.promote())
+
+    def test_a_gap_inside_a_batch_may_hide_tombstones(self):
+        """If this failed, a tombstone that compaction took out of a batch would be lost without a report."""
+        self.source.topics["orders"].configs = {"cleanup.policy": "compact", "delete.retention.ms": "20000"}
+        self.follow()
+        batch = batch_of("a", "d=4")
+        rest = compact_batch(
+            batch, read_header(batch), {b"a": 9}.get, below=9, settled=9, now_ms=0, delete_after_ms=0, needed=False
+        )
+        self.log.append(bytearray(rest))
+        self.next_round(30)
+        self.assertEqual((self.status()["lost_tombstones"], self.records()[4]), (["orders-0"], "d=4"))
 
 
 class DivergenceTests(ManualMirrorCase):
@@ -379,3 +411,16 @@ class DivergenceTests(ManualMirrorCase):
         self.source.create("orders", "a=1", "b=2", "c=3", "d=4")
         self.assert_stops("deleted and created again")
         self.assert_obstacles(r"created again at the source: orders \[topics\]")
+
+    def test_the_log_start_of_another_history_is_not_followed(self):
+        """If this failed, a source with other records would delete the mirror's only copy of the old ones."""
+        self.follow()
+        self.restart()
+        self.log.truncate(2)
+        self.log.publish("c=other")
+        self.log.start = self.log.open_from = 2  # so the first responses have no record to compare
+        self.run_for(2)
+        self.assertEqual((self.partition()["state"], self.records()), ("checking", COPIED))
+        self.log.open_from = None
+        self.run_for(1)
+        self.assertEqual((self.partition()["state"], self.records()), ("stopped", COPIED))

@@ -1,7 +1,9 @@
 """The offsets of consumer groups and the positions of share groups that a mirror copies."""
 
+from twisted.internet.defer import fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.mirrors import group_copy
 from nebula.broker.mirrors.calls import apply_mirrored_offsets, apply_mirrored_queues
 from nebula.broker.mirrors.group_offsets import SourceOffset, next_offset
 from nebula.broker.mirrors.queue_positions import SourcePosition
@@ -297,6 +299,31 @@ class OffsetTests(GroupCase):
         self.follow_after_a_commit("a third cluster")
         self.assertEqual(self.offset(), 2)
 
+    def test_groups_with_several_partitions(self):
+        """If this failed, one partition would decide for a whole group, or groups of a later call would be left out."""
+        self.patch(group_copy, "OFFSETS_PER_CALL", 3)
+        self.add_partition("a=1")
+        second = ORDERS._replace(partition=1)
+        self.source.commit("billing", 2, second, writer=OffsetWriter.FIRST_RESET)
+        self.source.commit("later", 1)
+        self.follow(groups=".*")
+        self.assertEqual((self.offset(), self.offset(tp=second), self.offset("later")), (2, 1, 1))
+        self.assertEqual(self.group("billing").offsets[ORDERS].writer, MIRROR)
+        self.assert_obstacles(r"beyond the end.*billing \(orders-1: 2\)")
+        self.commit_here(3)
+        del self.source.groups["billing"]
+        self.next_round()
+        self.assert_obstacles(r"no longer has: billing \(orders-1\)")
+
+    def test_a_commit_in_progress_is_not_overwritten(self):
+        """If this failed, a copied offset would replace a client's commit that is not applied yet."""
+        self.follow(groups=".*")
+        self.patch(type(self.group("billing").offsets), "in_use", lambda _self, tp: tp == ORDERS)
+        self.source.commit("billing", 1)
+        self.next_round()
+        self.assertEqual(self.offset(), 2)
+        self.assert_obstacles("committed offsets at the source", "committing offsets here")
+
 
 class QueueTests(GroupCase):
     def set_at_source(self, start, *spans, state="Empty"):
@@ -389,3 +416,28 @@ class QueueTests(GroupCase):
         )
         self.assertRaises(NotLeading, self.result, late)
         self.assertEqual(self.position(), (2,))
+
+    def test_finished_jobs_that_are_not_copied_yet(self):
+        """If this failed, a promotion would not wait for finished jobs, or a stopped partition be reset."""
+        copied, beyond = (StoredSpan(first, first + 1, RecordState.ACKNOWLEDGED, 1) for first in (2, 4))
+        self.set_at_source(1, copied, beyond)
+        self.follow(groups=".*")
+        self.assert_obstacles(r"wait for records.*jobs \[lag\]")
+        self.log.truncate(1)
+        self.settle()
+        self.assertEqual(self.position(), (1, copied))
+
+    def test_a_position_that_cannot_be_stored(self):
+        """If this failed, a promotion would succeed although one partition of a share group has an old position."""
+        self.add_partition("a=1")
+        self.follow(groups=".*")
+        self.set_at_source(1)
+        self.source.queues["jobs"][ORDERS._replace(partition=1)] = 1, pack_spans(())
+        states = self.node.groups.shard("jobs").states
+        for begin in (
+            lambda *_: succeed([errors.NONE, errors.COORDINATOR_NOT_AVAILABLE]),
+            lambda *_: fail(NotLeading()),
+        ):
+            self.patch(type(states), "begin", begin)
+            self.settle()
+            self.assert_obstacles(r"not up to date: jobs.*\[offsets\]")

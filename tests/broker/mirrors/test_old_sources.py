@@ -19,8 +19,9 @@ from nebula.broker.mirrors.topic_copy import copied_configs
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.client.core.admin import Config
 from nebula.client.core.connection import NodeResponse
+from nebula.client.core.offsets import COMMITTED
 from nebula.cluster.mirrors import MIRROR, is_same_topic
-from nebula.errors.client import ConnectionLost, TimedOut, UnsupportedByBroker
+from nebula.errors.client import ClientError, ConnectionLost, TimedOut, UnsupportedByBroker
 from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.record import read_records
 from nebula.wire import errors
@@ -197,3 +198,14 @@ class FetchTests(SynchronousTestCase):
         for _ in range(3):
             self.assertIsNone(self.successResultOf(broker.fetch({"a0": 0}, throttle_time_ms=900)))
         self.assertEqual((broker.session.throttled, broker.session.max_bytes), (3, MAX_FETCH_BYTES // 64))
+
+    def test_only_committed_records_are_requested(self):
+        """If this failed, a mirror would copy open transactions, or take an error or a silent session for no news."""
+        broker = FakeBroker()
+        broker.fetch({"a0": 0})
+        self.assertEqual(broker.request["isolation_level"], COMMITTED)
+        broker.session.require_rows([TopicPartition("b", 0), TopicPartition("a", 0)])
+        self.failureResultOf(
+            broker.fetch({"a0": 0, "b0": 0}, error_code=errors.CLUSTER_AUTHORIZATION_FAILED), ClientError
+        )
+        self.assertEqual(broker.sent(), (0, ["a0", "b0"], []))

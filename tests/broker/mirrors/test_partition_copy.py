@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
@@ -12,6 +14,7 @@ from nebula.model import InvalidBatch, Position
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp
 from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
+from tests.support.tiers import in_tier
 
 TIER = "quick"
 
@@ -99,6 +102,13 @@ class JoiningTests(SynchronousTestCase):
                 log += batches
         return log, epochs
 
+    def test_each_pair_of_kinds(self) -> None:
+        """If this failed, joining would lose a gap or an epoch, or copy aborted records or a partial batch."""
+        for first, second, cut in product(KINDS, KINDS, (None, -1)):
+            data = response(["plain"] * 3 + [first, second, "plain"])[:cut]
+            self.assertEqual(self.copied(data, Position(9, 0)), self.copied(data, None), (first, second))
+
+    @in_tier("gate")
     @given(st.lists(st.sampled_from(KINDS[:2]) | st.sampled_from(KINDS), max_size=12), st.integers(0, 80))
     def test_equal_to_single_batches(self, kinds: list[str], cut: int) -> None:
         """If this failed, joined batches would keep a producer, hide a gap or a new epoch,

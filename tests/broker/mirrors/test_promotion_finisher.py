@@ -2,9 +2,13 @@
 
 import json
 
+from twisted.internet.defer import Deferred, fail
+
+from nebula.broker.mirrors import promotion
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being_promoted
 from nebula.levels import SIXTH
+from nebula.model import NotLeading
 from nebula.records.schedules import AT, DELIVERED, DELIVERY_ID, Receipt, delivery_id
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase
 
@@ -79,6 +83,41 @@ class ScheduleTests(ManualMirrorCase):
         self.follow()
         self.assertTrue(self.promote(now=True))
         self.assertEqual(self.corrections(), [])
+
+    def test_deliveries_in_several_partitions(self):
+        """If this failed, a delivery in a later partition would be repeated, or a failed correction not be retried."""
+        self.patch(promotion, "MAX_DELIVERY_RECORDS", 1)
+        self.log.publish("first=1", headers=[(DELIVERY_ID, FIRST_ID)])
+        self.add_partition().publish("second=2", headers=[(DELIVERY_ID, delivery_id("orders", b"second", 1, START_MS))])
+        self.follow()
+        refusing = self.patch(self.replica(SCHEDULES), "append", lambda *_: fail(NotLeading()))
+        self.assertTrue(self.promote(now=True))
+        self.assertTrue(is_being_promoted(self.configs(SCHEDULES)))
+        refusing.restore()
+        self.run_for(2)
+        self.assertEqual(self.corrections(), ["first", "second"])
+
+    def test_a_deposed_leader_corrects_nothing(self):
+        """If this failed, a former leader would schedule a record again that its successor has delivered."""
+        self.mark_delivered(end=4)
+        self.follow()
+        confirmed = Deferred()
+        self.replica().confirmed = lambda: confirmed
+        self.assertTrue(self.promote(now=True))
+        self.replica(SCHEDULES).step_down()
+        self.replica(SCHEDULES).touch()
+        self.run_for(3)
+        self.assertTrue(self.replica(SCHEDULES).serving)
+        self.replica().confirmed = Deferred  # holds back the attempt of the new term
+        confirmed.callback(None)
+        self.run_for(1)
+        self.assertEqual(self.replica(SCHEDULES).end.offset, self.schedules.end)
+
+    def test_work_that_no_promotion_has_described(self):
+        """If this failed, schedules that could not be reconciled would be released without a report."""
+        self.node.create(SCHEDULES, cleanup_policy="compact", **{PROMOTION: UNFINISHED + "{}"})
+        self.run_for(1.5)
+        self.assertIn("was not set by a promotion", json.loads(self.configs(SCHEDULES)[PROMOTION])["failures"][0])
 
 
 class SchemaTests(ManualMirrorCase):

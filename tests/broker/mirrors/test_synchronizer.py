@@ -5,6 +5,8 @@ from unittest import mock
 from twisted.internet.defer import Deferred, ensureDeferred, succeed
 
 from nebula.broker.control.controller import OLDER_NODES
+from nebula.broker.mirrors.fencing import unfenced_topics
+from nebula.broker.mirrors.sources import MirrorSource, SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.services.operations import ReportAcl
 from nebula.cluster.configs import FENCED, FENCED_BY
@@ -269,6 +271,15 @@ class FenceTests(ManualMirrorCase):
         self.source.failures["refresh"] = ConnectionLost("reset")
         self.assertRaisesRegex(MirrorRefused, "does not respond", self.order, "fence")
 
+    def test_each_topic_must_be_known_to_be_fenced(self):
+        """If this failed, a promotion would rely on a fence that is switched off, or that could not be read."""
+        for name, value in ("fenced", "true"), ("opened", "false"):
+            self.source.create(name, **{FENCED: value})
+        client, names = SourceClient(self.node.clock, MirrorSource([], None, None)), list(self.source.topics)
+        self.assertEqual(self.result(unfenced_topics(client, names)), ["orders", "opened"])
+        self.source.failures["configs"] = NotAuthorised()
+        self.assertEqual(self.result(unfenced_topics(client, names)), names)
+
 
 class VerificationTests(ManualMirrorCase):
     def difference(self, *records):
@@ -342,3 +353,20 @@ class VerificationTests(ManualMirrorCase):
         self.log.publish("a=4")
         del self.log.batches[0]
         self.assertEqual(self.verify("failing", "producers", "lag")["obstacles"], [])
+
+    def test_every_partition_is_compared(self):
+        """If this failed, other records or running producers in a later partition would go unnoticed."""
+        second = self.add_partition("a=1")
+        self.follow()
+        second.truncate(0)
+        second.publish("a=other")
+        self.assertEqual(self.verify()["obstacles"], ["records differ: orders-1 (the records at offset 0 differ)"])
+        second.publish("b=2")
+        self.assertFalse(self.promote())
+        self.assert_obstacles(r"orders \[producers\]")
+
+    def test_an_equal_batch_at_another_offset(self):
+        """If this failed, a record that has moved would count as equal, because no checksum covers its offset."""
+        del self.log.batches[0]
+        self.follow()
+        self.assertEqual(self.difference("b=2", None, "c=3"), "(only the source has the record at offset 0)")

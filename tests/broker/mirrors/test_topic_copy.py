@@ -1,9 +1,13 @@
 """Which topics a mirror creates or adopts, and which configs it gives them."""
 
+from nebula.broker.mirrors import topic_copy
+from nebula.broker.mirrors.calls import check_continuation
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import FENCED
 from nebula.cluster.mirrors import MIRROR, PROMOTED, SetMirror
 from nebula.errors.client import NotAuthorised
+from nebula.records.batch import read_header
+from nebula.records.compaction import filler_batch
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourcePartition, batch_of
 
 TIER = "quick"
@@ -57,6 +61,16 @@ class SelectionTests(TopicCase):
         self.follow(topics="o.*")
         self.assertRegex(self.notes(), r"\Atopics exist only here.*: old\nno group is copied.*\Z")
 
+    def test_readoption_matches_whole_names(self):
+        """If this failed, --readopt would unprotect other promoted topics, or an unreadable one would pass."""
+        for name in ("orders", "orders2"):
+            self.node.create(name, **{PROMOTED: "the-source"})
+        self.source.failures["configs"] = NotAuthorised()
+        self.follow()
+        self.assert_obstacles(r"not compared.*: orders \[topics\]", "promoted earlier")
+        self.order("create", topics="orders", groups="", readopt=True)
+        self.assertEqual([PROMOTED in self.configs(name) for name in ("orders", "orders2")], [False, True])
+
 
 class ConfigTests(TopicCase):
     def test_configs_follow_the_source(self):
@@ -91,6 +105,17 @@ class ConfigTests(TopicCase):
         self.source.topics["orders"].configs.clear()
         self.next_round()
         self.assertEqual(self.status()["lost_tombstones"], ["orders-0"])
+
+    def test_a_promotion_reads_all_configs(self):
+        """If this failed, a promotion would keep outdated configs, or miss the possible loss in a later partition."""
+        self.patch(topic_copy, "CONFIGS_PER_ROUND", 0)
+        self.add_partition("a=1")
+        self.source.topics["orders"].configs["cleanup.policy"] = "compact"
+        self.follow()
+        self.source.topics["orders"].configs.clear()
+        self.source.failures["fetch_batches"] = NotAuthorised()  # so no comparison clears the loss
+        self.assertFalse(self.promote())
+        self.assertEqual(self.status()["lost_tombstones"], ["orders-0", "orders-1"])
 
 
 class AdoptionTests(TopicCase):
@@ -184,3 +209,31 @@ class AdoptionTests(TopicCase):
             self.source.create(name, "a=1", "b=2").start = 1
         self.assert_refused(**dict.fromkeys(kept, "older records, offsets 0 to 0"))
         self.assertEqual({name for name in kept | deleted if self.replica(name).log_start}, set(deleted))
+
+    def test_one_partition_with_other_records(self):
+        """If this failed, a topic would be adopted because its first or its last partition matches."""
+        self.node.create("orders", 3)
+        self.add_partition("a=1")
+        self.add_partition("a=1")
+        batch = batch_of("a=other")
+        self.result(self.node.replicas.by_name["orders", 1].append(batch, read_header(batch)))
+        self.assert_refused(orders="orders-1: the source has another record")
+
+    def test_the_last_record_is_found_behind_gaps(self):
+        """If this failed, a copy that ends with gaps would be adopted without a comparison of its last record."""
+        self.create_here("orders", "a=other")
+        for offset in (1, 2):
+            self.append_here("orders", bytearray(filler_batch(offset, offset + 1, 0)))
+            del self.log.batches[offset]
+        self.assert_refused(orders="another record at offset 0")
+
+    def test_a_comparison_is_repeated_after_new_records(self):
+        """If this failed, an outdated comparison would let a topic with other records be adopted."""
+        self.source.create("table", "a=1", "b=2", "c=3", cleanup_policy="compact")
+        self.create_here("table", "a=1", cleanup_policy="compact")
+        self.order("create", topics="none", groups="")
+        call = "n1", check_continuation, "old", self.replica("table").group
+        self.assertEqual(self.result(self.node.peer_calls.ask(*call)), "")
+        for record in ("b=other", "c=3"):
+            self.append_here("table", batch_of(record))
+        self.assertIn("offset 1 differ", self.result(self.node.peer_calls.ask(*call)))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from base64 import b64encode
+
 from twisted.internet.defer import fail
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
@@ -11,12 +13,13 @@ from nebula.broker.schedules import scheduler
 from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.service import FAILING_S, LATE_S, Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
-from nebula.broker.services.operations import ReportAcl
+from nebula.broker.services.operations import ReportAcl, ReportRequest
 from nebula.client.core.committed_batches import committed_between
-from nebula.cluster.configs import FENCED, MAX_PENDING, RESTORING, UNRECONCILED
+from nebula.cluster.access.acls import Operation
+from nebula.cluster.configs import FENCED, MAX_PENDING, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED
 from nebula.cluster.transactions import TransactionRefused
 from nebula.levels import SCHEDULES
-from nebula.model import NotLeading
+from nebula.model import InvalidBatch, NebulaError, NotLeading
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
@@ -213,6 +216,14 @@ class DeliveryTests(ScheduleCase):
         self.wait()
         self.assertEqual([self.scheduler.is_done_until(START_MS + each) for each in (4, 5)], [True, False])
 
+    def test_a_delivery_of_several_batches(self):
+        """If this failed, a backup or a promotion would take the first batch of a delivery for all of it."""
+        self.node.configure(max_message_bytes="400")
+        self.add(*(schedule(b"%d" % number, value=bytes(100)) for number in range(4)), schedule(b"x", partition=1))
+        self.wait(1)
+        self.assertEqual(Receipt.of(dict(self.committed(OWN)[-1].headers)).ends, {0: 4, 1: 1})
+        self.assertEqual(self.scheduler.deliveries(0)["rows"][0]["records"], [[0, 0, 4], [1, 0, 1]])
+
 
 class HindranceTests(ScheduleCase):
     def test_copies_deliver_nothing(self):
@@ -347,3 +358,63 @@ class HindranceTests(ScheduleCase):
         self.wait(1)
         patch.restore()
         self.assertEqual((self.delivered(), len(self.flushLoggedErrors(ZeroDivisionError))), ([b"a"], 1))
+
+    def test_the_leader_of_the_target_validates_again(self):
+        """If this failed, a delivery would bypass a config that changed after its records were checked."""
+        batch = b64encode(build_batch([(None, b"x" * 300, (), START_MS)], **IN_TRANSACTION)).decode()
+        call = self.node.peer_calls.ask, "n1", append_scheduled, self.node.cluster.topic("t").topic_id, 0, OWN, batch
+        for name, value in (
+            ("confluent.value.schema.validation", "true"),
+            ("max.message.bytes", "300"),
+            ("cleanup.policy", "compact"),
+        ):
+            self.node.configure(**{name: value})
+            self.assertRaises(InvalidBatch, self.node.result, *call)
+            self.node.configure(**{name: None})
+        self.assertRaises(TransactionRefused, self.node.result, *call)  # no transaction has this producer
+        self.assertEqual(self.node.replica().end.offset, 0)
+
+    def test_counts_need_describe_and_ids_need_read(self):
+        """If this failed, a user would learn of schedules that ACLs hide, or need more ACLs than documented."""
+        self.add(schedule(b"a", 1))
+        self.wait(1)
+        granted, caller = set(), Caller(self.node.client, "c", "/127.0.0.1")
+        self.patch(
+            type(self.node.broker.authorizer), "may", lambda _self, _who, what, _kind, name: (what, name) in granted
+        )
+        self.assertEqual(self.node.result(self.service.statuses, caller), [])
+        for operation, ids in (Operation.DESCRIBE, []), (Operation.READ, ["a"]):
+            granted.add((operation, "t"))
+            self.assertEqual([row["id"] for row in self.status("next")[0]], ids)
+            self.assertEqual(
+                [(row["pending"], row["next"]) for row in self.node.result(self.service.statuses, caller)], [(1, [])]
+            )
+
+    def test_the_report_of_deliveries(self):
+        """If this failed, a backup would not learn of the deliveries between its reads of two end offsets."""
+        for name in (b"a", b"b"):
+            self.add(schedule(name))
+            self.wait(1)
+        report = next(each for each in self.service.operations() if each.name == "scheduled/deliveries/")
+        found = self.node.result(report.build, ReportRequest("t/1", None))
+        self.assertEqual((found["serial"], [row["records"] for row in found["rows"]]), (2, [[[0, 2, 3]]]))
+        for argument in ("t", "t/-1", "unknown/0"):
+            self.assertRaises(NebulaError, self.node.result, report.build, ReportRequest(argument, None))
+
+    def test_an_unfinished_promotion(self):
+        """If this failed, a promoted mirror would deliver schedules again that its source had delivered."""
+        self.node.configure(OWN, **{PROMOTION: UNFINISHED})
+        self.assertEqual(self.status("state"), ("failing",))
+        self.add(schedule(b"a"))
+        self.assertEqual(self.delivered(), [])
+        self.node.configure(OWN, **{PROMOTION: None})
+        self.node.cluster.state.level = SCHEDULES
+        self.assertEqual(self.delivered(), [b"a"])
+
+    def test_a_partition_without_a_leader(self):
+        """If this failed, a partition without a leader would hold up the others, or lose its schedules."""
+        cluster, unled, live_leader = self.node.cluster, self.node.replica("t", 1).group, self.node.cluster.live_leader
+        cluster.live_leader = lambda group: (None, 0) if group == unled else live_leader(group)
+        cluster.unled_lately = lambda _group: False
+        self.add(schedule(b"a"), schedule(b"b", partition=1))
+        self.assertEqual((self.delivered(), self.status("pending", "error")), ([b"a"], (1, "t-1 has no leader")))

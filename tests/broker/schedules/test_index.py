@@ -71,3 +71,12 @@ class IndexTests(SynchronousTestCase):
             index.forget(entry)
             list(index.end_transaction(7, True))
             self.assertEqual(rows(index.first(9)), [(500, 5)])
+
+    def test_a_rewrite_in_one_of_several_transactions(self):
+        """If this failed, the delivery's own open transaction would hide a client's earlier rewrite."""
+        index = ScheduleIndex(100)
+        index.add([(0, b"a", 50), (1, b"b", 50)])
+        entries = index.take(100, 2)
+        index.add([(2, b"b", 500)], 7)
+        index.add([(3, b"a", CANCELLED), (4, b"b", CANCELLED)], 8)
+        self.assertEqual([index.is_rewritten_before(entry, 3) for entry in entries], [False, True])

@@ -136,6 +136,11 @@ class ReadTests(ColdCase):
         self.node.result(self.tiers.closing, self.replica)
         self.failureResultOf(lookup, NotLocal)
 
+    def test_a_waiting_read_of_a_corrupt_object(self):
+        """If this failed, a lookup would pass over a corrupt object, and return a later offset."""
+        self.bucket.put(self.second, b"corrupt")
+        self.assertRaises(NotLocal, self.offset_at, 20)
+
 
 class CheckTests(ColdCase):
     def test_a_healthy_bucket(self):
@@ -207,6 +212,16 @@ class CheckTests(ColdCase):
             "\n".join(map(formatEvent, events)), "^The bucket of n1.*\n.*are retried.*\n.*no longer fail.$"
         )
 
+    def test_every_partition_is_counted_and_checked(self):
+        """If this failed, a check would pass without a report of some partitions, or with one that cannot be listed."""
+        self.node.create("t2", 2, remote_storage_enable="true")
+        self.node.create("plain")
+        self.tick()
+        self.bucket.failing = {"list": self.node.replica("t2", 1).tier.prefix}
+        report = self.report("tier/check")
+        self.assertEqual((report["tiered"], [text.split()[0] for text in report["problems"]]), (3, ["t2-1"]))
+        self.assertEqual([row["topic"] for row in self.report("tier/topics/", "t")["partitions"]], ["t"])
+
 
 class LostObjectTests(ColdCase):
     def give_up(self, offset):
@@ -251,3 +266,9 @@ class LostObjectTests(ColdCase):
         self.node.create("plain")
         for value in ("", "1", '["t", 0]', '["t", 1, 0]', '["plain", 0, 0]'):
             self.assertRaises(TierRefused, self.order, "tier-skip", value)
+
+    def test_an_earlier_hole_is_not_given_up(self):
+        """If this failed, skipping one hole would also give up records that can still be restored."""
+        self.bucket.delete(self.paths()[::2])
+        self.give_up(4)
+        self.assertEqual(self.holes(), [(0, 2, "missing")])

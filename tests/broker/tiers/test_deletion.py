@@ -5,10 +5,12 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.replicas.environment import CONTROLLER
+from nebula.broker.tiers import deleted_topics
 from nebula.broker.tiers.id_object import TierRefused
 from nebula.broker.tiers.lease import LEASE_S
 from nebula.broker.tiers.partition import LATE_UPLOAD_S
 from nebula.cluster.commands import DeleteTopic
+from nebula.levels import TIER_LEASE
 from nebula.model import InvariantBroken
 from nebula.records.tier_metadata import deletion_times, deletions_prefix, lease_path, parse_final_ends
 from tests.broker.tiers.node import TierCase
@@ -134,6 +136,17 @@ class LeaseTests(UploadedCase):
         self.tick(LEASE_S)
         self.assertTrue(self.tiers.health.may_delete())
 
+    def test_a_lease_that_cannot_be_read(self):
+        """If this failed, a node would delete objects without knowing whether a copy of its cluster uses them."""
+        self.node.cluster.state.level = TIER_LEASE
+        self.bucket.failing = {"get": lease_path(self.cluster_id)}
+        self.restart(self.bucket)
+        self.report("tier/check")  # verifies the store
+        self.trim(2)
+        self.assertEqual(self.stored(), ALL)
+        self.bucket.failing = {}
+        self.assertEqual(self.stored_at(0), ALL[1:])
+
 
 class DeletedTopicTests(UploadedCase):
     def test_its_folder_is_emptied_twice(self):
@@ -203,6 +216,51 @@ class DeletedTopicTests(UploadedCase):
         self.node.submit(DeleteTopic("t"))
         self.order("tier-purge", self.topic_id)
         self.assertEqual(self.stored_at(0), [])
+
+    def test_each_topic_has_its_own_grace_period(self):
+        """If this failed, the end of one grace period would shorten or restart that of another topic."""
+        self.patch(deleted_topics, "MAX_DELETED", 2)
+        self.set_grace(GRACE_MS)
+        self.node.create("early", 2, remote_storage_enable="true")
+        folder = f"tiers/{self.cluster_id}/{self.node.cluster.topic('early').topic_id}"
+        for name in ("0/a", "1/a", "1/b", "1/c"):
+            self.bucket.put(f"{folder}/{name}", b"x")
+        for later_ms, topic in enumerate(("early", "t")):
+            self.node.submit(DeleteTopic(topic))
+            self.stored_at(later_ms)
+        self.assertEqual((self.stored_at(GRACE_MS), self.bucket.names(folder)), (ALL, []))
+        self.tick(LATE_UPLOAD_S)
+        self.assertEqual(
+            deletion_times(self.bucket.names(deletions_prefix(self.cluster_id))), {self.topic_id: START_MS + 1}
+        )
+
+    def test_a_purge_spares_other_deleted_topics(self):
+        """If this failed, `nebula tier purge` would delete the objects of topics that it did not name."""
+        self.set_grace(GRACE_MS)
+        self.node.create("other", remote_storage_enable="true")
+        other_id = self.node.cluster.topic("other").topic_id
+        self.node.submit(DeleteTopic("other"), DeleteTopic("t"))
+        self.order("tier-purge", other_id)
+        self.assertEqual((self.stored_at(0), self.kept()), (ALL, [("t", None, GRACE_MS)]))
+
+    def test_a_node_that_may_not_delete_yet(self):
+        """If this failed, objects would be deleted on outdated metadata, or while one peer has another bucket."""
+        self.node.submit(DeleteTopic("t"))
+        self.hellos["n2"] = same = {"tier": self.bucket.url}
+        for self.node.cluster.caught_up, self.hellos["n3"], left in (
+            (False, same, ALL),
+            (True, {"tier": same["tier"] + "2"}, ALL),
+            (True, same, []),
+        ):
+            self.assertEqual(self.stored_at(0), left)
+
+    def test_a_topic_is_remembered_until_its_objects_are_gone(self):
+        """If this failed, objects that could not be deleted would stay in the bucket for ever."""
+        self.bucket.failing = {"delete": "tiers"}
+        self.node.submit(DeleteTopic("t"))
+        self.tick(LATE_UPLOAD_S, LATE_UPLOAD_S + 1)
+        self.bucket.failing = {}
+        self.assertEqual((self.stored_at(0), self.node.cluster.state.tiered), ([], {self.topic_id}))
 
 
 class SwitchingOffTests(UploadedCase):

@@ -111,3 +111,27 @@ class StoreIdentityTests(TierCase):
             self.upload(0, 0)
             self.trim(self.replica.high_watermark - 2)
             self.assertEqual((len(self.stored()), len(self.bucket.names("metadata"))), (1, metadata))
+
+    def test_one_objection_among_several_peers(self):
+        """If this failed, a store would be recorded although it lacks the records of one node."""
+        self.hellos |= {name: {"tier": self.bucket.url} for name in ("n2", "n3", "n4")}
+        self.peer_response = lambda node, _call, asked: "n3 lacks records" if (node, asked[-1]) == ("n3", True) else ""
+        self.probe()
+        self.assertIsNone(self.node.cluster.state.tier_store)
+        self.order("tier-adopt")  # the operator accepts that objects are lost
+        self.assertTrue(self.tiers.health.may_change())
+
+    def test_most_partitions_must_have_their_records(self):
+        """If this failed, a store with half of the records would be accepted, or one lost object would rule it out."""
+        self.upload(0)
+        self.release()
+        self.bucket.put(self.paths()[0], b"")
+        recorded = self.node.cluster.state.tier_store
+        for name, is_refused in ("u", True), ("v", False):
+            self.node.create(name, remote_storage_enable="true")
+            self.node.segments(0, topic=name)
+            self.tick()
+            self.replica = self.node.replica(name)
+            self.release()
+            objection = self.node.result(self.calls.ask, "n1", check_tier_store, recorded.store_id, recorded.url, True)
+            self.assertEqual("lacks the records" in objection, is_refused)

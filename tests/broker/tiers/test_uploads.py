@@ -10,6 +10,7 @@ from twisted.internet.defer import Deferred
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.tiers import partition
 from nebula.broker.tiers.calls import announce_local_goals
+from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
@@ -127,6 +128,33 @@ class UploadTests(TierCase):
         self.upload(0)
         self.assertEqual(self.stored(), [])
 
+    def test_an_object_ends_with_its_term(self):
+        """If this failed, uploads would stop at a change of the leader, or wait although the term is over."""
+        self.tick()
+        self.node.write(build_batch([(b"k", b"v", (), START_MS)]))
+        self.node.result(self.replica.step_down)
+        self.replica.touch()
+        for _ in range(6):
+            self.node.step_on(0.5)
+        self.upload(0)
+        self.assertEqual(self.stored(), [(0, 1), (1, 3)])
+
+    def test_a_waiting_upload_checks_the_bucket_again(self):
+        """If this failed, an upload that waited for its turn would go to a bucket that is in doubt by then."""
+        self.upload(0)
+        self.node.segments(0)
+        self.tiers.tick()
+        self.hellos["n2"] = {}
+        self.tick()
+        self.assertEqual(self.stored(), [(0, 2)])
+
+    def test_bit_rot_is_not_uploaded(self):
+        """If this failed, a corrupt batch would replace the intact copies on the other replicas."""
+        read, self.replica.read_failed = self.replica.batches_at, mock.Mock()
+        self.replica.batches_at = lambda *at: read(*at)._replace(chunks=[b"".join(read(*at).chunks)[:-1] + b"?"])
+        self.upload(0)
+        self.assertEqual((self.stored(), self.replica.read_failed.called), ([], True))
+
 
 class LocalFileTests(TierCase):
     """The offsets 0 to 5 are uploaded, and 6 and 7 are not."""
@@ -243,6 +271,19 @@ class LocalFileTests(TierCase):
             self.tick()
             self.node.maintain()
             self.assertEqual(self.replica.log.start().offset, start)
+
+    def test_total_retention_counts_cold_records_once(self):
+        """If this failed, retention.bytes would ignore the bucket, or delete cold records that a group needs."""
+        self.release(4)
+        self.node.configure(
+            retention_bytes=str(self.replica.log.size_bytes + len(self.bucket.objects[self.paths()[1]]))
+        )
+        self.node.maintain()
+        self.assertEqual(self.replica.log_start, 2)
+        self.node.configure(retention_bytes="-1", retention_ms="1000")
+        self.node.now_ms, self.node.needed = START_MS + 5000, NeededOffsets(True, 3, 3)
+        self.node.maintain()
+        self.assertEqual(self.replica.log_start, 2)
 
 
 class SnapshotTests(TierCase):

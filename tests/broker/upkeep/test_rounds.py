@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.upkeep import upkeep
+from nebula.broker.upkeep import retention, upkeep
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.topics import COORDINATED
@@ -134,6 +135,35 @@ class RetentionTests(SynchronousTestCase):
         self.assertEqual((run.call_count, run.return_value.call_count, self.start_after_a_round()), (1, 1, 4))
         self.assertFalse(self.replica.log.start_record().tiered)
 
+    def test_each_topic_has_its_own_policy(self):
+        """If this failed, the retention of one topic would delete records of another, or a slice would be missed."""
+        self.patch(retention, "SLICE", 2)
+        others = {"kept": ("-1", "delete"), "table": ("1000", "compact"), "both": ("1000", "compact,delete")}
+        for name, (ms, policy) in others.items():
+            self.node.create(name, retention_ms=ms, cleanup_policy=policy)
+            self.node.segments(-3000, topic=name)
+        self.node.needed = NeededOffsets(True, 2, 2)
+        self.node.maintain()
+        self.assertEqual([self.node.replica(name).log_start for name in ("t", *others)], [2, 0, 0, 2])
+        self.assertEqual([names for _idle_ms, names in self.node.question], [["t", "both"]])
+
+    def test_uncommitted_records_stay(self):
+        """If this failed, the log start would pass records that another leader may still replace."""
+        self.patch(type(self.replica), "start_goal", 9)
+        self.node.result(self.node.upkeep.clean, self.replica)
+        self.assertEqual(self.replica.log.log_start, 6)
+
+    def test_a_start_record_that_cannot_be_written(self):
+        """If this failed, segments would be deleted although a restart expects them, or a disk error be ignored."""
+        self.patch(
+            type(self.replica.log.beginning),
+            "write",
+            lambda _self, _start, done: done(OSError(errno.EIO, "bad sector")),
+        )
+        self.node.maintain()
+        self.flushLoggedErrors(OSError)
+        self.assertEqual((self.replica.log.start().offset, bool(self.node.failures)), (0, True))
+
 
 class CompactionTests(SynchronousTestCase):
     """One key has six records, in three segments."""
@@ -208,3 +238,13 @@ class CompactionTests(SynchronousTestCase):
         self.assertEqual(
             (self.offsets_after_rounds(), len(self.node.replica().producers.state.transactions.aborted)), ([5], 0)
         )
+
+    def test_tombstones_wait_for_the_other_replicas(self):
+        """If this failed, a replica that has not compacted yet could keep a deleted key for ever."""
+        self.node.segments(0, value=None)
+        self.offsets_after_rounds()
+        self.node.now_ms += 5000
+        for settled, left in (7, [7]), (8, []):
+            with mock.patch.object(type(self.node.replica()), "compacted", settled):
+                self.node.segments(0, key=b"other")
+                self.assertEqual(self.offsets_after_rounds(), left)

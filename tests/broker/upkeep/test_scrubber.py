@@ -145,6 +145,24 @@ class ScrubberTests(SynchronousTestCase):
         self.assertEqual(self.steps.jobs, [])
         self.assertLess(self.scrubber._budget, 0)
 
+    def test_the_only_replica_reports_its_corruption(self):
+        """If this failed, bit rot in a log without other replicas would go unreported, or count as checked."""
+        reported, replica = [], self.partitions[0]
+        replica.read_failed = reported.append
+        self.flip(1, 1)
+        self.whole_round()
+        self.assertEqual((len(reported), self.scrubber.checked_bytes), (1, self.stored() - replica.log.rows()[1].size))
+
+    def test_missing_and_unreadable_segments(self):
+        """If this failed, a lost file would not be repaired, or a passing read error would discard a replica."""
+        self.patch(NebulaLog, "is_alone", False)
+        self.scrubber.tick()
+        self.scrubber.tick()
+        for error, broken in (PermissionError(), []), (FileNotFoundError(), self.partitions[:1]):
+            _job, done = self.steps.jobs.pop()
+            done(None, error)
+            self.assertEqual((self.node.broken, self.scrubber.checked_bytes), (broken, 0))
+
 
 class SegmentTests(SynchronousTestCase):
     """One segment."""

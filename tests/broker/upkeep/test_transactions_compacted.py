@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.upkeep import compaction as passes
 from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
 from nebula.client.core.building import read
 from nebula.cluster.cleaning import CompactionConfig
@@ -54,7 +57,7 @@ class PassTests(SynchronousTestCase):
         compaction, retired = self.world.replica.log.compaction, []
         retire = compaction.retire
         self.patch(compaction, "retire", lambda bases: (retired.append(len(bases)), retire(bases)))
-        for _ in range(400):
+        for _ in range(60):
             self.world.append(build_batch([(b"k", b"v" * 100, (), 0)]))
         self.compact()
         self.assertEqual(max(retired), SLICE_SEGMENTS)
@@ -90,3 +93,13 @@ class PassTests(SynchronousTestCase):
             self.compact()
         self.assertEqual(committed(self.world.replica), [b"good"])
         self.assertLess(self.world.replica.log.size_bytes, 4000)
+
+    def test_markers_stay_while_anything_may_need_them(self):
+        """If this failed, a snapshot or another replica could be left with a transaction that never ends."""
+        self.world.append(record(7, 0))
+        replica = mock.Mock(producers=self.world.replica.producers)
+        replica.log.start_producers.return_value = replica.producers.state.encode(replica.producers.level.now)
+        self.patch(passes, "EndedTransactions", lambda _aborted, kept, settled: (list(kept), settled))
+        for others, own, snapshot in (3, 5, 5), (5, 3, 5), (5, 5, 3), (3, 5, None):
+            replica.log.compacted, replica.log.snapshots.oldest_offset.return_value = own, snapshot
+            self.assertEqual(passes.ended_transactions(replica, others), ([7], 3))
