@@ -12,7 +12,7 @@ from nebula.backup.state_reader import StateReader
 from nebula.errors.client import TimedOut
 from tests.backup.test_backup import BackupCase, back_up, put_back, records
 
-TIER = "full"
+TIER = "gate"
 
 
 class OpenTransactionTests(BackupCase):

@@ -24,7 +24,8 @@ from tests.backup.test_backup import records
 from tests.cli.running import Ran, nebula
 from tests.support.s3_server import shared_server
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("s3",)
 ALSO_TESTS = ("buckets",)
 
 

@@ -17,7 +17,7 @@ from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_state import KINDS, PASSWORD, SUBJECT, StateCase, records, registry
 
-TIER = "full"
+TIER = "gate"
 
 
 def fill(client: NebulaClient, writer: NebulaClient) -> None:

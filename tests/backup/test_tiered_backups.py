@@ -19,6 +19,7 @@ from tests.cli.running import Ran, nebula
 from tests.support import s3_proxy
 
 TIER = "full"
+NEEDS = ("s3",)
 ALSO_TESTS = ("broker/tiers",)
 
 TIERED = {

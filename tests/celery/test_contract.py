@@ -18,6 +18,7 @@ from tests.celery.celery_workers import TIMEOUT_S, RunLog, broker_url
 from tests.celery.test_workers import CeleryCase
 from tests.support import ROOT
 from tests.support.shared_clusters import is_gone
+from tests.support.tiers import in_tier
 
 TIER = "full"
 
@@ -27,6 +28,7 @@ PRIORITIES = {"priority_steps": [0, 5], "queue_order_strategy": "priority"}
 class ContractTests(CeleryCase):
     """The rules for jobs."""
 
+    @in_tier("gate")
     def test_a_poison_task(self):
         """If this failed, the tasks that were prefetched beside a poison task would become dead letters, or it would
         not.

@@ -31,6 +31,7 @@ from tests.support.s3_server import S3Server
 from tests.support.tools import need
 
 TIER = "full"
+NEEDS = ("prometheus", "s3")
 
 DAY = 86400
 MINUTES = 40

@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import demo
 from tests.cli.running import SCRIPT, hear_interrupts
 
-TIER = "full"
+TIER = "gate"
 
 
 class DemoTests(SynchronousTestCase):

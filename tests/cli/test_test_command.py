@@ -10,6 +10,7 @@ from tests.system.interop import go_program, java_programs
 from tests.system.interop.test_kafkajs import STORY, packages
 
 TIER = "full"
+NEEDS = ("go", "java", "node")
 
 
 def nebula_test(*arguments):

@@ -11,7 +11,8 @@ from nebula.native import builder
 from tests.native import test_functions, test_overlap
 from tests.support.tools import need
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("cc",)
 
 # fmt: off
 MUTANTS = {

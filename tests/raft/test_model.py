@@ -13,7 +13,7 @@ from tests.support.mutants.catchers import Model, TimedModel
 from tests.support.mutants.markers import MEMBERS_IN_MARKERS
 from tests.support.mutants.steady import STEADY
 
-TIER = "full"
+TIER = "gate"
 
 
 class ModelTests(SynchronousTestCase):

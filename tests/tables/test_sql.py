@@ -16,7 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing import Broker
 from tests.cli.running import Ran, nebula
 
-TIER = "full"
+TIER = "gate"
 
 
 class SqlTests(SynchronousTestCase):

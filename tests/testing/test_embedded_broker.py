@@ -18,7 +18,7 @@ from nebula.model import StartRefused
 from nebula.testing import Broker
 from tests.support import ROOT
 
-TIER = "full"
+TIER = "gate"
 
 SUITE = """
 def test_publish(nebula):

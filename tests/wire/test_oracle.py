@@ -21,7 +21,7 @@ from tests.support.apis import Api
 from tests.wire.bodies import ROUNDS, Message, decoded, encoded, random_body, served
 from tests.wire.releases import is_new_in_4_4
 
-TIER = "full"
+TIER = "gate"
 
 KAFKA_PYTHON = {(kind.type, kind.API_KEY): kind for kind in ApiMessage.__subclasses__()}
 ONLY_KIO = {

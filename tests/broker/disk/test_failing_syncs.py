@@ -15,6 +15,7 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.tools import need
 
 TIER = "full"
+NEEDS = ("fiu-run",)
 
 
 class FailingSyncTests(SynchronousTestCase):

@@ -18,6 +18,7 @@ from tests.support.apis import Api
 from tests.support.tools import need_root
 
 TIER = "full"
+NEEDS = ("root",)
 
 SMALL, LARGE = "size=56m", "size=200m"
 RECORD = 200_000

@@ -13,7 +13,7 @@ from tests.support.netns import NetnsCluster
 from tests.support.tools import need
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "nft", "root")
 
 HTTP_PORT = 8000
 

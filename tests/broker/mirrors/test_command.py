@@ -31,7 +31,7 @@ from tests.backup.test_state import PASSWORD, SUBJECT, registry
 from tests.broker.mirrors.pair import Pair
 from tests.cli.running import nebula
 
-TIER = "full"
+TIER = "gate"
 ALSO_TESTS = ("cli",)
 
 

@@ -204,9 +204,9 @@ class ListeningTests(TestCase):
 
     async def test_no_interface_means_the_host(self) -> None:
         """Broken: a listener that names no interface is open to the world."""
-        opened = self.open("tcp:0", "tcp6:0", "tcp:0:interface=0.0.0.0")
+        opened = self.open("tcp:0", "tcp6:0", "tcp:0:interface=127.0.0.2")
         hosts = [listener.address[0] for listener in opened.clients if listener.address]
-        self.assertEqual(hosts, ["127.0.0.1", "::1", "0.0.0.0"])
+        self.assertEqual(hosts, ["127.0.0.1", "::1", "127.0.0.2"])
         self.assertEqual(opened.raft_address[0], "127.0.0.1")
 
     async def test_a_taken_address_is_refused_and_the_rest_closed(self) -> None:

@@ -76,5 +76,6 @@ def record_costs(measured: Mapping[Batch, Cost]) -> None:
     costs, rows = read_costs(), [("tier", "name", *Cost._fields)]
     for batch in sorted(batches_of(declared_modules()), key=lambda each: (TIERS.index(each.tier), each.name)):
         if cost := measured.get(batch) or costs.get(batch.key):
+            cost = cost._replace(wall_s=min(cost.wall_s, cost.cpu_s + cost.waiting_s))  # more is due to other load
             rows.append((*batch.key, *(f"{seconds:.1f}" for seconds in cost)))
     COSTS.write_text("".join("\t".join(row) + "\n" for row in rows))

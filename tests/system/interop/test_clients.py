@@ -17,7 +17,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.shared_clusters import shared
 from tests.support.tools import need
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("kcat",)
 
 PAYLOADS = [b"plain", b"", None, b"line\nbreak", b"x" * 900_000]
 

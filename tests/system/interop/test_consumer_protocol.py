@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import eventually
 from tests.support.shared_clusters import NO_GROUP_DELAYS, fresh, shared
 
-TIER = "full"
+TIER = "gate"
 
 
 class ConsumerProtocolTests(SynchronousTestCase):

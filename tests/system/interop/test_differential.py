@@ -16,7 +16,8 @@ from tests.system.interop.cases import tables
 from tests.system.interop.cases.base import Answers, Case
 from tests.system.interop.kafka_broker import KafkaBroker
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("java",)
 ALSO_TESTS = ("broker/kafka",)
 
 DIFFERS = {

@@ -19,6 +19,7 @@ from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.java_programs import program, with_program
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("broker/coordinators",)
 
 

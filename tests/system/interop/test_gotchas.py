@@ -23,7 +23,7 @@ from nebula.wire import errors
 from tests.support.apis import Api
 from tests.support.shared_clusters import fresh, produce_body, shared, spoiled
 
-TIER = "full"
+TIER = "gate"
 ALSO_TESTS = ("broker/kafka",)
 
 TABLE = Path(__file__).with_name("gotchas.md")

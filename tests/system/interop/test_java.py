@@ -11,7 +11,8 @@ from nebula.testing.processes import eventually
 from tests.support.shared_clusters import end_offset, fresh, is_gone, shared, stored, wait_for_topic
 from tests.system.interop.java_tools import tool
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("java",)
 
 
 class Base(SynchronousTestCase):

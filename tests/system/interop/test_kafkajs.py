@@ -12,7 +12,8 @@ from tests.support.node_packages import node_packages
 from tests.support.shared_clusters import fresh, shared, stored
 from tests.support.tools import run
 
-TIER = "full"
+TIER = "gate"
+NEEDS = ("node",)
 
 STORY = Path(__file__).parent / "node" / "story.js"
 

@@ -10,6 +10,7 @@ from tests.support.shared_clusters import fresh, shared, stored
 from tests.support.tools import run
 
 TIER = "full"
+NEEDS = ("kcat",)
 
 
 class KcatTests(SynchronousTestCase):

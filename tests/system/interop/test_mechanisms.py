@@ -23,11 +23,13 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster
 from tests.broker.kafka.auth.test_tls_logins import files, token
 from tests.support.shared_clusters import shared
+from tests.support.tiers import in_tier
 from tests.support.tools import run
 from tests.system.interop.go_program import program
 from tests.system.interop.test_kafkajs import packages
 
 TIER = "full"
+NEEDS = ("go", "node")
 ALSO_TESTS = ("broker/kafka/auth",)
 
 PASSWORDS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
@@ -199,6 +201,7 @@ class MechanismTests(SynchronousTestCase):
             }
             return [f"{name}: {error}" for name, done in tries.items() if (error := done.exception()) is not None]
 
+    @in_tier("gate")
     def test_all(self) -> None:
         """Broken: a library cannot log in by a mechanism that it has."""
         self.assertEqual(self.failed(MECHANISMS, self.password), [])

@@ -26,6 +26,7 @@ from tests.system.interop.kafka_broker import KafkaBroker
 from tests.system.interop.test_differential import DIFFERS, plain
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("broker/coordinators",)
 
 PARTITIONS = 4

@@ -18,6 +18,7 @@ from tests.support.tools import run
 from tests.system.packaging.release import source, wheel
 
 TIER = "full"
+NEEDS = ("cc", "git")
 
 
 class PackageTests(SynchronousTestCase):

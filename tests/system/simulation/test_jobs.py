@@ -22,6 +22,7 @@ from tests.support.simulator.cluster.jobs import (
     ThreadsCeleryWorker,
 )
 from tests.support.simulator.cluster.users import User
+from tests.support.tiers import in_tier
 
 TIER = "full"
 ALSO_TESTS = ("broker/coordinators", "celery", "client")
@@ -136,6 +137,7 @@ class ProgressTests(SynchronousTestCase):
         self.check_crashed_job()
 
 
+@in_tier("gate")
 class SceneTests(SynchronousTestCase):
     """One node, and two queues of one partition."""
 

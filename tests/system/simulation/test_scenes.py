@@ -10,7 +10,7 @@ from tests.support.simulator.cluster.files import SYNC_S
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.users import GroupReader
 
-TIER = "full"
+TIER = "gate"
 
 ASLEEP_S = 1.5
 """An idle partition sleeps after this time at the latest."""

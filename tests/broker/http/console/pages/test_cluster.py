@@ -14,7 +14,7 @@ from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
 from tests.broker.http.console.pages.world import NASTY
 from tests.support.shared_clusters import shared
 
-TIER = "full"
+TIER = "gate"
 NEEDS = ("chromium",)
 
 TOPIC = "seen"

@@ -21,7 +21,7 @@ from tests.support import ROOT
 from tests.support.tools import need
 
 TIER = "full"
-NEEDS = ("chromium",)
+NEEDS = ("chromium", "node")
 
 TYPES = (
     "--noEmit --checkJs --allowJs --strict --noImplicitAny false --target es2022 --module es2022 "

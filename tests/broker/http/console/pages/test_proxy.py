@@ -16,7 +16,7 @@ from tests.support import ROOT
 from tests.support.tools import need
 
 TIER = "full"
-NEEDS = ("chromium",)
+NEEDS = ("chromium", "nginx")
 
 MANUAL = ROOT / "docs" / "http.md"
 CONFIG = """

@@ -16,7 +16,7 @@ from tests.support.shared_clusters import shared
 from tests.support.tools import need
 
 TIER = "full"
-NEEDS = ("chromium",)
+NEEDS = ("chromium", "kcat")
 
 
 class SecuredTests(BrowserTestCase):

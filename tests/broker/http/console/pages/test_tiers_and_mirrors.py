@@ -14,7 +14,7 @@ from tests.support.s3_server import S3Server
 
 TIER = "full"
 ALSO_TESTS = ("broker/mirrors", "broker/tiers")
-NEEDS = ("chromium",)
+NEEDS = ("chromium", "node", "s3")
 
 TIERED = {"remote.storage.enable": "true", "local.retention.bytes": "0", "segment.bytes": "2048"}
 

@@ -12,7 +12,7 @@ from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
 from tests.broker.http.console.test_workflows_api import ConsoleBroker
 
 TIER = "full"
-NEEDS = ("chromium",)
+NEEDS = ("chromium", "node")
 
 AVRO = '{"type": "record", "name": "Payment", "fields": [{"name": "cents", "type": "long"}%s]}'
 CURRENCY = ', {"name": "currency", "type": "string", "default": "EUR"}'
