@@ -34,7 +34,7 @@ native: $(VENV)/with-server  ## compile the C extension after changing its sourc
 	$(BIN)/python nebula/native/builder.py
 
 test: $(VENV)/with-$(if $(P),dev,test)  ## run the quick tier, or with P=broker/mirrors all tiers of a subject
-	$(if $(P),$(BIN)/python -m tests $(OPTIONS) $(P),$(BIN)/trial -j3 tests)
+	$(if $(P),$(BIN)/python -m tests $(OPTIONS) $(P),$(BIN)/trial -j3 $(OPTIONS) tests)
 
 tests: test
 

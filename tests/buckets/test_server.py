@@ -16,6 +16,7 @@ from tests.support.s3_proxy import S3Proxy
 from tests.support.s3_server import shared_server
 
 TIER = "full"
+NEEDS = ("s3",)
 
 
 class BucketTests(SynchronousTestCase):

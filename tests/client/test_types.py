@@ -17,6 +17,7 @@ from tests.support import ROOT, tools
 from tests.system.manual.manual import blocks
 
 TIER = "full"
+NEEDS = ("node",)
 
 FORMS = """
 from dataclasses import dataclass

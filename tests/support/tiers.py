@@ -14,6 +14,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from importlib import import_module
 from pathlib import Path
@@ -27,12 +28,12 @@ from twisted.trial.runner import ErrorHolder, TestLoader
 from tests.support import ROOT
 
 TIERS = ("quick", "gate", "full")
-DECLARATION = re.compile(r'^(TIER|NEEDS|ALSO_TESTS) = ("\w*"|\([^)]*\))', re.M)
-EXCEPTION = re.compile(r'^ *@in_tier\("(\w*)"\)', re.M)
+DECLARATION = re.compile(r"^(TIER|NEEDS|ALSO_TESTS)\b[^=\n]*= (.*(?:\n[ )\]].*)*)", re.M)
+EXCEPTION = re.compile(r"""^ *@[\w.]*in_tier\(["']?(\w*)""", re.M)
 
 
 class InvalidDeclaration(ValueError):
-    """A test module has no valid tier."""
+    """A test module's declarations are missing or malformed."""
 
 
 def in_tier(tier: str) -> Callable[[Any], Any]:
@@ -58,8 +59,13 @@ class DeclaredModule:
 
     @classmethod
     def parse(cls, name: str, source: str) -> DeclaredModule:
-        """:raises InvalidDeclaration: a tier is missing or unknown."""
-        values = {key: ast.literal_eval(value) for key, value in DECLARATION.findall(source)}
+        """:raises InvalidDeclaration: a tier is missing or unknown, or another value is no tuple of literals."""
+        values = {}
+        for key, text in DECLARATION.findall(source):
+            with suppress(ValueError, SyntaxError):
+                values[key] = ast.literal_eval(text)
+            if key != "TIER" and not isinstance(values.get(key), tuple):
+                raise InvalidDeclaration(f'{key} of {name} must be a tuple of strings, such as ("name",)')
         tiers = frozenset({values.get("TIER"), *EXCEPTION.findall(source)})
         if not tiers <= set(TIERS):
             raise InvalidDeclaration(f'{name} must declare TIER = "quick", "gate" or "full", and use no other tier')

@@ -228,6 +228,12 @@ class TidyTests(SynchronousTestCase):
         found = {Path(module.filePath.path) for module in getModule("tests").walkModules()}
         self.assertEqual(written - found, set(), "a folder lacks __init__.py, or is not below tests")
 
+    def test_every_test_is_in_a_class(self) -> None:
+        """If this failed, nobody would run a test, because trial ignores functions."""
+        modules = [path for path in sources("tests") if path.name.startswith("test_")]
+        names = ((path.name, getattr(node, "name", "")) for path in modules for node in parsed(path).body)
+        self.assertEqual([each for each in names if each[1].startswith("test_")], [])
+
     def test_references(self) -> None:
         """If this failed, a text would cite a rule, a scenario or a module that nobody can look up (see
         `tests/support/references.py`)."""

@@ -31,6 +31,7 @@ from tests.system.interop.kafka_broker import KafkaBroker
 from tests.system.manual.manual import Terminal, blocks, commands, missing
 
 TIER = "full"
+NEEDS = ("java",)
 
 PASSWORD = "the first password"
 PATIENT_S = 180

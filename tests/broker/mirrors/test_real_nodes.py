@@ -18,6 +18,7 @@ from tests.cli.running import nebula
 from tests.support.s3_server import shared_server
 
 TIER = "full"
+NEEDS = ("s3",)
 
 
 class CompactionTests(SynchronousTestCase):

@@ -16,7 +16,7 @@ from tests.support.netns import ip
 from tests.support.tools import need, need_root, run
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "root")
 
 NAME = "nodes.test"
 

@@ -13,7 +13,7 @@ from nebula.testing.wireclient import WireClient
 from tests.support.netns import SUBNET, NetnsCluster, ip
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "root")
 
 MOUNTS = 0x00020000
 """CLONE_NEWNS of sched.h."""

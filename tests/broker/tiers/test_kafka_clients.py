@@ -20,6 +20,7 @@ from tests.system.interop.java_tools import tool
 from tests.system.manual.manual import Terminal, blocks
 
 TIER = "full"
+NEEDS = ("java", "s3")
 
 CONFIGS = {"remote.storage.enable": "true", "local.retention.ms": "1", "segment.bytes": "20000"}
 TRANSACTIONS, RECORDS = 12, 50

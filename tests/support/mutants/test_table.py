@@ -18,7 +18,6 @@ from tests.support.mutants.table import MUTANTS
 from tests.support.simulator.kinds import WORLDS
 
 TIER = "gate"
-NEEDS = ("kcat",)
 
 
 class TableTests(SynchronousTestCase):

@@ -77,7 +77,7 @@ class ResultFolder:
 
 def checkout_state() -> str:
     """A digest of the commit and the uncommitted changes."""
-    command = "git rev-parse HEAD; git status --porcelain; git diff HEAD"
+    command = "git rev-parse HEAD; git diff HEAD; git ls-files -o --exclude-standard | git hash-object --stdin-paths"
     return hashlib.sha256(subprocess.run(command, shell=True, cwd=ROOT, capture_output=True).stdout).hexdigest()[:12]
 
 

@@ -28,6 +28,13 @@ class DeclarationTests(SynchronousTestCase):
         for source in ("", 'TIER = "slow"', 'TIER = "quick"\n@in_tier("nightly")'):
             self.assertRaises(InvalidDeclaration, DeclaredModule.parse, "tests.test_a", source)
 
+    def test_no_spelling_of_a_declaration_is_ignored(self):
+        """If this failed, a test would run in no tier, or without its programs."""
+        parsed = module("test_a", more="NEEDS = (\n    'java',  # (for Kafka)\n)\n@tiers.in_tier('full')")
+        self.assertEqual((parsed.needs, parsed.tiers), (("java",), {"gate", "full"}))
+        for more in ('NEEDS = ("git")', 'ALSO_TESTS = ["raft"]', "NEEDS = PROGRAMS", "@in_tier(SLOW)"):
+            self.assertRaises(InvalidDeclaration, module, "test_a", more=more)
+
     def test_subjects(self):
         """If this failed, `make test P=...` would leave out tests of its subject, or run others."""
         copies = module("system.copies.test_a", more='ALSO_TESTS = (\n    "backup",\n    "broker/mirrors",\n)')

@@ -18,6 +18,7 @@ from nebula.native.builder import compiler_commands
 from tests.support import ROOT
 
 TIER = "full"
+NEEDS = ("cc",)
 
 BENCHMARKS = ROOT / "benchmarks"
 REQUEST = struct.pack(">ihhi", 108, 0, 7, 0) + bytes(100)

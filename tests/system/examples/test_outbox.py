@@ -20,6 +20,7 @@ from nebula.testing.processes import ProcessCluster, eventually
 from tests.support.postgres import postgres
 
 TIER = "full"
+NEEDS = ("pg_createcluster",)
 
 TIMEOUT_S = 120
 

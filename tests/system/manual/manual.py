@@ -15,7 +15,7 @@ Of storms only the help is asked for, and `make` is not run.
 
 So that pages can be played beside other nodes, their ports (5001 to 8009) are moved to free ones, which `nebula dev`
 and `nebula demo` are told; pip finds the packages of this Python instead of an index. The line that runs the quick
-suite is typed by CI itself (`.ci/run`), and an installation that an earlier page has shown is there already. The rest
+tier is typed by CI itself (`.ci/run`), and an installation that an earlier page has shown is there already. The rest
 is typed as it stands.
 """
 

@@ -15,6 +15,7 @@ from tests.support import ROOT
 from tests.system.manual.manual import Block, Terminal, blocks, missing
 
 TIER = "full"
+NEEDS = ("curl", "kcat")
 
 DOCS = ROOT / "docs"
 FIRST = (ROOT / "README.md", DOCS / "start.md")

@@ -20,6 +20,7 @@ from tests.system.manual.test_scaling import HEALTHY, PARTITIONS, RunbookCase, s
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 
 TIER = "full"
+NEEDS = ("curl",)
 ALSO_TESTS = ("backup",)
 
 COMMITTED = 7

@@ -15,6 +15,7 @@ from tests.system.upgrades.values.expected import CONFLICTS, CORRECTIONS
 from tests.system.upgrades.values.runs import RunPair, run_pair
 
 TIER = "full"
+NEEDS = ("curl",)
 
 EXPECTED = (*CORRECTIONS, *CONFLICTS)
 pair_of = cache(run_pair)
