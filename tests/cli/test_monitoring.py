@@ -18,6 +18,7 @@ from tests.support.s3_server import shared_server
 from tests.support.tools import need, run
 
 TIER = "full"
+NEEDS = ("prometheus", "s3")
 
 CHOICES = {"$node": ".*", "$topic": ".*", "$group": ".*", "$__rate_interval": "5s"}
 """What Grafana puts in."""

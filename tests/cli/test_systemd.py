@@ -17,6 +17,7 @@ from nebula.testing.processes import START_S, ProcessCluster, eventually, free_b
 from tests.support.tools import need, need_root
 
 TIER = "full"
+NEEDS = ("root", "systemd-analyze")
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 

@@ -18,6 +18,7 @@ from tests.support.sanitizers import compile_sanitized, sanitized_environ
 from tests.support.tools import need
 
 TIER = "full"
+NEEDS = ("cc", "clang")
 
 INPUTS, GUIDED_INPUTS = 1000, 8000
 

@@ -19,6 +19,7 @@ from tests.native.test_real_nodes import counters, create_topic, librdkafka_conf
 from tests.support.sanitizers import compile_sanitized, sanitized_environ
 
 TIER = "full"
+NEEDS = ("cc",)
 
 TOPIC, PARTITIONS = "checked", 12
 SIZES = (10,) * 30 + (3_000,) * 6 + (300_000,)

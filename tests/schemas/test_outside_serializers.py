@@ -33,6 +33,7 @@ from tests.schemas.test_kinds import CHANGES, ID, TEXT, WHOLE, closed, proto, re
 from tests.system.interop import go_program, java_programs
 
 TIER = "full"
+NEEDS = ("go", "java")
 
 FLINK = "org.apache.flink:flink-sql-avro-confluent-registry:2.3.0"
 AVRO = [json.dumps(each) for each in (FIRST, OPTIONAL, record(ID, NOTE, NOTE | {"name": "more"}))]

@@ -9,8 +9,8 @@ from tests.support.tools import KNOWN_NEEDS
 
 TIER = "full"  # CI runs it with the static checks
 
-MAX_CPU_S = {"quick": 240, "gate": 2000}
-"""Two cores for two minutes, and for what the installation and the other steps leave of CI's thirty."""
+MAX_CPU_S = {"quick": 170, "gate": 2000}
+"""Two cores for two minutes less the imports of trial's workers, and for what the other steps leave of CI's thirty."""
 
 
 def packages(top):
@@ -37,9 +37,9 @@ class DeclarationTests(SynchronousTestCase):
             for subject in module.also_tests:
                 self.assertTrue((ROOT / "tests" / subject).is_dir(), f"{module.name}: {subject}")
 
-    def test_each_batch_has_a_cost(self):
-        """If this failed, a simulation could be scheduled beside tests with deadlines."""
-        unmeasured = {each.key for each in batches_of(declared_modules())} - read_costs().keys()
+    def test_each_batch_of_ci_has_a_cost(self):
+        """If this failed, a tier's time would be unknown, and a simulation could run beside tests with deadlines."""
+        unmeasured = {each.key for each in batches_of(declared_modules(), MAX_CPU_S)} - read_costs().keys()
         self.assertEqual(unmeasured, set(), "run `python -m tests --record --tier TIER NAME` for each")
 
     def test_each_tier_fits_its_time(self):

@@ -16,6 +16,7 @@ from tests.support.tools import need, run
 from tests.system.benchmarks.test_compare import BENCHMARKS
 
 TIER = "full"
+NEEDS = ("go",)
 
 METRICS = {
     "fetches": 'nebula_request_seconds_count{api="fetch"}',

@@ -81,7 +81,7 @@ EXPECTED_FAILURES = (
     ExpectedFailure("New topics, groups and assignments appear in a later response.", "expected: <1> but was: <2>", {
         "ConsumerGroupHeartbeatRequestTest": "testConsumerGroupHeartbeatWithRegularExpression",
     }),
-    ExpectedFailure("The record is always delivered alone.", "but was: .*firstOffset=0, lastOffset=0, deliveryCount=2",
+    ExpectedFailure("The record is delivered alone", "but was: .*firstOffset=0, lastOffset=0, deliveryCount=2",
         {
         "ShareFetchAcknowledgeRequestTest": "testShareAcknowledgeRequestMaxDeliveryAttemptExhausted",
     }),

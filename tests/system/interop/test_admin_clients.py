@@ -25,6 +25,7 @@ from tests.system.interop.java_tools import tool
 from tests.system.interop.test_admin import Base
 
 TIER = "full"
+NEEDS = ("java",)
 
 RETENTION, USUAL = "retention.ms", "604800000"
 

@@ -14,6 +14,7 @@ from tests.support.shared_clusters import fresh, shared, wait_for_topic
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java",)
 
 CONFIGS = "ConfigCommand"
 """kafka-configs is still among the broker's own classes."""

@@ -23,6 +23,7 @@ from tests.support.shared_clusters import fresh, produce_body, shared, wait_for_
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("broker/upkeep",)
 
 SETTINGS = {"RETENTION_CHECK": "0.3", "GROUP_INITIAL_DELAY": "0"}

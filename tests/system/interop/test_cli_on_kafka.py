@@ -12,6 +12,7 @@ from tests.cli.running import Ran, rows_of
 from tests.system.interop.kafka_broker import broker
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("cli",)
 
 

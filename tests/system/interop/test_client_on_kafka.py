@@ -25,6 +25,7 @@ from tests.support.shared_clusters import hear_of_partitions
 from tests.system.interop.kafka_broker import broker
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("client",)
 
 

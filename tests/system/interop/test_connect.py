@@ -14,6 +14,7 @@ from tests.system.interop.committed import CommittedRecords, committed
 from tests.system.interop.connect_worker import GROUP, SOURCE, ConnectWorker
 
 TIER = "full"
+NEEDS = ("java",)
 
 LINES, PARTITIONS = 1_200, 3
 CONNECTOR = "lines"

@@ -9,6 +9,7 @@ from nebula.testing.processes import ProcessCluster
 from tests.system.interop.exactly_once_runs import SETTINGS, Run, faults
 
 TIER = "full"
+NEEDS = ("java",)
 
 
 class RunTests(SynchronousTestCase):

@@ -11,6 +11,7 @@ from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.group_members import MEMBERS, SERVER_SIDE, MemberProcess
 
 TIER = "full"
+NEEDS = ("java", "kcat")
 
 KINDS = ("confluent", "kafka-python", "aiokafka", "java", "kcat")
 SETTINGS = {"GROUP_INITIAL_DELAY": "0.2", **MEMBERS}

@@ -16,6 +16,7 @@ from tests.system.interop.group_stories import OTHER, STORIES, TOPIC, Teller
 from tests.system.interop.kafka_broker import broker
 
 TIER = "full"
+NEEDS = ("java",)
 
 ACCEPTED: dict[str, str] = {}
 """Story and request → why Nebula answers something else. `docs/groups.md` names those of groups."""

@@ -11,6 +11,7 @@ from tests.system.interop.group_members import MEMBERS, MemberProcess
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java",)
 
 
 class ToolTests(SynchronousTestCase):

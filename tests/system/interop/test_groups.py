@@ -20,6 +20,7 @@ from tests.support.tools import run
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java", "kcat")
 ALSO_TESTS = ("broker/coordinators",)
 
 

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.interop import java_tools
 
 TIER = "full"
+NEEDS = ("java",)
 
 
 class JarTests(SynchronousTestCase):

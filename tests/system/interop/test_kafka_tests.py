@@ -12,6 +12,7 @@ from tests.system.interop.kafka_test_failures import EXPECTED_FAILURES, INTERNAL
 from tests.system.interop.kafka_tests import KafkaTests
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("broker/coordinators",)
 
 BY_TEST = {name: expected for expected in EXPECTED_FAILURES for name in expected.names}

@@ -19,6 +19,7 @@ from tests.system.interop.java_tools import tool
 from tests.system.interop.test_kafkajs import packages
 
 TIER = "full"
+NEEDS = ("java", "node")
 ALSO_TESTS = ("broker/kafka/auth",)
 
 CONFIGS = "ConfigCommand"

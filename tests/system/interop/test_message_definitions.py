@@ -17,6 +17,7 @@ from tests.wire.bodies import OWN_TAGS, served
 from tests.wire.releases import KAFKA_4_4
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("wire",)
 
 Definition = dict[str, Any]

@@ -18,6 +18,7 @@ from tests.system.interop.kafka_broker import KafkaBroker
 from tests.system.manual.manual import Terminal, blocks, commands
 
 TIER = "full"
+NEEDS = ("java",)
 ALSO_TESTS = ("backup",)
 
 PASSWORD = "the first password"

@@ -14,6 +14,7 @@ from tests.support.shared_clusters import wait_for_end
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java",)
 
 RECORDS = 50
 TOPIC = "orders"

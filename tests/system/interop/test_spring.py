@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.interop.copies import Copied, copy
 
 TIER = "full"
+NEEDS = ("java",)
 
 RECORDS = 300
 

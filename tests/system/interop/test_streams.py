@@ -17,6 +17,7 @@ from tests.support.process_world import ThreeNodes
 from tests.system.interop.java_programs import count_words
 
 TIER = "full"
+NEEDS = ("java",)
 
 WORDS = [f"word-{number}" for number in range(12)]
 EACH = 40

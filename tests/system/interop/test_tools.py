@@ -14,6 +14,7 @@ from tests.support.shared_clusters import fresh, shared
 from tests.system.interop.java_tools import tool
 
 TIER = "full"
+NEEDS = ("java",)
 
 
 class Base(SynchronousTestCase):

@@ -22,6 +22,7 @@ from tests.system.judge.stage import STEPS
 from tests.system.judge.verdicts import EXCUSES, Finding, Tally, first_difference
 
 TIER = "full"
+NEEDS = ("go", "java")
 ALSO_TESTS = ("broker/coordinators", "broker/kafka")
 
 SEEDS = range(330)

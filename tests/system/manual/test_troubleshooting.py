@@ -26,6 +26,7 @@ from tests.support.tools import need, need_root
 from tests.system.manual.manual import Block, Terminal, commands
 
 TIER = "full"
+NEEDS = ("curl", "root")
 
 PAGES = [ROOT / "docs" / name for name in ("troubleshooting.md", "recovery.md")]
 SCENE = re.compile(r"<!-- scene: ([\w ]+) -->\n```console\n(.*?)^```$", re.M | re.S)

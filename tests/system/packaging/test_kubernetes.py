@@ -23,7 +23,7 @@ from tests.support.tools import kubernetes_programs, run
 from tests.system.packaging.containers import EXAMPLES
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "kubernetes")
 
 PATIENCE_S = 300
 

@@ -17,7 +17,7 @@ from tests.support.apis import Api
 from tests.support.netns import NetnsCluster
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "root")
 
 TOPIC = "cut"
 

@@ -15,7 +15,7 @@ from tests.support.netns import NetnsCluster
 from tests.support.process_world import folder_of
 
 TIER = "full"
-NEEDS = ("ip",)
+NEEDS = ("ip", "root")
 
 BEHIND = 1 << 30
 """Bytes the follower misses."""

@@ -5,6 +5,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.system.process.sustained_load import run
 
 TIER = "full"
+NEEDS = ("s3",)
 
 
 class SustainedLoadTests(SynchronousTestCase):

@@ -29,6 +29,7 @@ from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 from tests.testing.storm.test_storms import SCRIPT
 
 TIER = "full"
+NEEDS = ("s3",)
 ALSO_TESTS = ("broker/mirrors", "broker/tiers", "celery")
 
 TOPICS = ("payments", "jobs", "clicks", "mirrored")
