@@ -15,4 +15,5 @@ class NewSeedTests(SynchronousTestCase):
         seed = new_seed()
         print(f"seed {seed}")
         found = {f"python -m tests.support.simulator {seed} '{kind}'": alarm(kind, seed) for kind in WORLDS}
-        self.assertEqual({command: failure for command, failure in found.items() if failure}, {})
+        failures = [f"{command}\n    {failure}" for command, failure in found.items() if failure]
+        self.assertFalse(len(failures), "\n".join(failures))
