@@ -39,6 +39,7 @@ from tests.support.tools import need, need_root
 from tests.system.upgrades.releases import RELEASES
 
 TIER = "full"
+NEEDS = ("ip", "nft", "nsenter", "root")
 
 RELEASE = next(release for release in RELEASES if release.level == SIXTH)
 NODES = "n1", "n2", "n3", "n4"

@@ -14,6 +14,7 @@ from tests.support.s3_server import shared_server
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 
 TIER = "full"
+NEEDS = ("s3",)
 ALSO_TESTS = ("broker/tiers",)
 
 TIERED = {
