@@ -32,6 +32,7 @@ PACKAGES = {
     "nginx": "nginx-light",
     "node": "nodejs",
     "npm": "npm",
+    "nsenter": "util-linux",
     "pg_createcluster": "postgresql",
     "prometheus": "prometheus",
     "promtool": "prometheus",

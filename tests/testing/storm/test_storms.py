@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from tests.support.tools import need, need_root, s3_server_program
 
 TIER = "full"
-NEEDS = ("ip", "mkfs.ext4", "nft", "root")
+NEEDS = ("ip", "mkfs.ext4", "nft", "root", "s3")
 
 SCRIPT = "import sys; from nebula.cli.main import main; main()"
 
