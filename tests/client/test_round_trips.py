@@ -204,7 +204,7 @@ class AnnotationTests(SynchronousTestCase):
         self.assertIsInstance(record_of(b'{"cents": 1}').json(Event).id, UUID)
 
     def test_fields_that_the_class_sets(self):
-        """If this failed, a record would overwrite a computed total, or lose an ID or a list that was filled later."""
+        """If this failed, a record would lose a total, an ID or a list that the program had changed."""
 
         def compute(line):
             line.total, line.id = 500 * line.count, uuid4()
@@ -215,7 +215,8 @@ class AnnotationTests(SynchronousTestCase):
             later += [("tags", list[str], field(init=False, default_factory=list))]
             cls = make_dataclass("Line", fields + later, namespace={"__post_init__": compute}, slots=slots)
             stored = {"count": 3, "total": 1, "id": UUID(int=7), "state": "paid", "tags": ["a"]}
-            self.assertEqual(asdict(record_of(encoded(stored, "value")).json(cls)), stored | {"total": 1500})
+            self.assertEqual(asdict(record_of(encoded(stored, "value")).json(cls)), stored)
+            self.assertEqual(record_of(b'{"count": 3}').json(cls).total, 1500)
 
     def test_integers_in_a_float(self):
         """If this failed, a large integer would be rounded, or a float that JavaScript has written would

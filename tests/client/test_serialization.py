@@ -13,6 +13,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from importlib import import_module
 from threading import Thread
 from typing import Any, Literal, TypedDict
+from unittest import TestCase
 from uuid import UUID
 
 from google.protobuf import message_factory
@@ -238,12 +239,26 @@ class ValueTests(SynchronousTestCase):
         """If this failed, a typed dict would keep JSON's types or be refused, or a set could not be published."""
         tagged = TypedDict("tagged", {"tags": set[UUID]})  # noqa: UP013
         self.assertEqual(record_of(encoded({"tags": {ORDER.id}}, "value")).json(tagged), {"tags": {ORDER.id}})
-        for plain in ({}, {"tags": None}, {"tags": ["no UUID"], "more": 0.5}):
-            self.assertEqual(record_of(encoded(plain, "value")).json(tagged), plain)
+        with TestCase().assertLogs("nebula.client"):
+            for plain in ({}, {"tags": None}, {"tags": ["no UUID"], "more": 0.5}):
+                self.assertEqual(record_of(encoded(plain, "value")).json(tagged), plain)
         dated = TypedDict("dated", {"tags": list[date]})  # noqa: UP013
         self.assertEqual(record_of(b'{"tags": ["1969-12-31"]}').json(tagged | dated), {"tags": [ORDER.day]})
         self.assertEqual(record_of(b'{"tags": 1}').json(tagged | dated), {"tags": 1})
         self.assertRaisesRegex(ValueError, "should be of type tagged", record_of(b"[]").json, tagged)
+
+    def test_one_warning_for_a_member_of_another_type(self) -> None:
+        """If this failed, a handler would get text for a number without a warning, or each record would cause one."""
+        priced = TypedDict("priced", {"cents": int, "count": int})  # noqa: UP013
+        named = TypedDict("named", {"cents": str, "count": int})  # noqa: UP013
+        with TestCase().assertNoLogs("nebula.client"):
+            record_of(b'{"cents": 19, "added": "x"}').json(priced)
+            record_of(b'{"cents": "19", "count": 3}').json(priced | named)
+        with TestCase().assertLogs("nebula.client") as logs:
+            for _ in range(3):
+                self.assertEqual(record_of(b'{"cents": "19", "count": 3}').json(priced), {"cents": "19", "count": 3})
+        (warning,) = logs.output
+        self.assertRegex(warning, "'cents' .* priced, .* pydantic")
 
     def test_a_newer_protobuf_class(self) -> None:
         """If this failed, the serializer would write a field that its schema lacks,

@@ -22,6 +22,7 @@ from pydantic import (
     Field,
     HttpUrl,
     Json,
+    PlainValidator,
     SecretStr,
     TypeAdapter,
     computed_field,
@@ -160,6 +161,15 @@ class OwnOutputTests(SynchronousTestCase):
         )
         for value in (create_model("M", **both_ways)(a="x", b="y"), parsed(a='"x"'), shared(a="x")):
             self.assertEqual(record_of(encoded(value, "value")).json(type(value)), value)
+
+    def test_digits_for_a_plain_validator(self) -> None:
+        """If this failed, a Decimal field with a `PlainValidator` would get another producer's number rounded."""
+        digits = "0.12345678901234567890123"
+        one = Annotated[Decimal | None, PlainValidator(lambda number: Decimal(str(number)))]
+        many = Annotated[list[Decimal], PlainValidator(lambda numbers: [Decimal(str(each)) for each in numbers])]
+        model = create_model("M", one=(one, ...), many=(many, ...), other=(Annotated[float, PlainValidator(str)], ...))
+        found = record_of(f'{{"one": {digits}, "many": [{digits}], "other": {digits}}}'.encode()).json(model)
+        self.assertEqual(dict(found), {"one": Decimal(digits), "many": [Decimal(digits)], "other": str(float(digits))})
 
     def test_an_extra_field_with_the_reserved_name(self) -> None:
         """If this failed, a member of another producer's JSON would be dropped although the model allows it."""

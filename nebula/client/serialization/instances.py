@@ -1,18 +1,19 @@
 """Builds a program's classes from the plain values of JSON, Avro and Protobuf.
 `pydantic_models` hands a model's part to pydantic.
 
-The type forms that are mapped here are those of docs/serialization.md, and their list is closed:
-pydantic is for all others.
+The mapping has one rule: what was published is read. It maps the type forms of docs/data-types.md, and their list is
+closed: pydantic is for all others.
 """
 
 from __future__ import annotations
 
 import json
+import logging
 import re
 from collections.abc import Collection, Iterable, Mapping, MutableSequence, MutableSet, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import MISSING, Field, fields, is_dataclass
+from dataclasses import Field, fields, is_dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -47,6 +48,8 @@ from nebula.client.serialization.pydantic_models import (
 from nebula.client.serialization.text_forms import enum_member, parser_of, protobuf_duration
 from nebula.records.branches import BRANCH_KEY, loose_name, short_name
 from nebula.records.json_text import JsonNumber, fits_double
+
+log = logging.getLogger("nebula.client")
 
 CONTAINERS: dict[Any, Any] = {
     list: list, tuple: tuple, set: set, frozenset: frozenset, AbstractSet: set, MutableSet: set,
@@ -385,7 +388,7 @@ def _build_typed_dict(
     cls: Any, arguments: tuple[Any, ...], plain: Mapping[str, Any], path: str, reading: ReadMode
 ) -> Any:
     """Convert the members that fit their types.
-    A typed dict is only a dict, so the others may be missing, or stay as they are."""
+    A typed dict is only a dict, so a member may be missing. One of another type stays as it is, with a warning."""
     if reading.is_choosing and (missing := cls.__required_keys__ - plain.keys()):
         raise ValueError(f"{path} does not match {cls.__name__}: it lacks {', '.join(sorted(missing))}")
     found, hints = {}, _bound(_field_hints(cls), cls, arguments)
@@ -395,8 +398,19 @@ def _build_typed_dict(
         except (ValueError, TypeError) as error:
             if reading.is_choosing:
                 raise ValueError(str(error)) from None
+            _warn_of_unchecked_member(cls, name)
             found[name] = _with_floats(each)
     return found
+
+
+@lru_cache(maxsize=16 * CACHED_CLASSES)
+def _warn_of_unchecked_member(cls: type, name: str) -> None:
+    """Log that a member of a typed dict has another type than its annotation. The cache prevents repeated warnings."""
+    log.warning(
+        f"the member {name!r} of a record does not fit its type in {cls.__name__}, and is passed on unchanged, because "
+        "a TypedDict is not checked; to refuse such records, read them into a pydantic model. "
+        "This is logged once for each member"
+    )
 
 
 def _build_dataclass(
@@ -438,31 +452,11 @@ def _construct(
             # The class has a value of its own for a field that cannot be read back, or that is a property.
             with suppress(ValueError, AttributeError):
                 hint = _bound(_annotations(cls), cls, arguments)[each.name]
-                stored = instance_of(hint, plain[each.name], path, reading)
-                if not _is_computed(instance, each, stored, given):
-                    object.__setattr__(instance, each.name, stored)
+                object.__setattr__(instance, each.name, instance_of(hint, plain[each.name], path, reading))
     return instance
 
 
 _is_pydantic_dataclass = lru_cache(maxsize=CACHED_CLASSES)(is_pydantic_dataclass)
-
-
-def _is_computed(instance: Any, field: Field[Any], stored: Any, given: dict[str, Any]) -> bool:
-    """Whether the constructor has derived a field's value from the other fields,
-    so that the record must not overwrite it.
-
-    A default is not derived. Nor is a value that differs in a second instance, such as a new ID or the time.
-    """
-    value = getattr(instance, "__dict__", {}).get(field.name, MISSING)
-    if value is MISSING and hasattr(instance, "__slots__") and getattr(instance, field.name, MISSING) != field.default:
-        value = getattr(instance, field.name, MISSING)
-    if value is MISSING or value == stored:
-        return value is not MISSING
-    if field.default_factory is not MISSING and (
-        not hasattr(instance, "__post_init__") or value == field.default_factory()
-    ):
-        return False
-    return bool(value == getattr(type(instance)(**given), field.name))
 
 
 def _build_key(hint: Any, key: Any, path: str) -> Any:

@@ -167,6 +167,8 @@ class CoreSchema:
         elif "choices" in node:
             choices = node["choices"].values() if isinstance(node["choices"], dict) else node["choices"]
             inner = [each[0] if isinstance(each, tuple) else each for each in choices]
+        elif kind == "function-plain" and _is_written_as_decimals(node):
+            inner = [DECIMALS]
         elif kind != "json" and id(node) not in self.classes:
             inner = [node[key] for key in ("schema", "json_schema", "lax_schema", "arguments_schema") if key in node]
             inner += [NONE] if kind == "nullable" else node.get("steps", [])[:1]
@@ -178,6 +180,9 @@ class CoreSchema:
 
 
 NONE: CoreNode = {"type": "none"}
+DECIMALS: dict[str, Any] = {"type": "decimal"}
+"""A Decimal, or any nesting of lists and dicts of them."""
+DECIMALS |= {"items_schema": DECIMALS, "values_schema": DECIMALS}
 NO_TYPES = "metadata", "default", "expected", "computed_fields", "config", "custom_error_context"
 """The keys of a node under which it has no type of a record's value."""
 
@@ -192,6 +197,12 @@ def _all_nodes(value: Any, seen: set[int], skipped: Collection[str]) -> Iterator
     if isinstance(value, list | tuple):
         for each in value:
             yield from _all_nodes(each, seen, skipped)
+
+
+def _is_written_as_decimals(node: CoreNode) -> bool:
+    """Whether the fractions of a field with a `PlainValidator` are Decimals. Only its serializer knows its type."""
+    kinds = {each["type"] for each in _all_nodes(node.get("serialization"), set(), NO_TYPES)}
+    return "decimal" in kinds and "float" not in kinds
 
 
 def _fields_node(node: CoreNode) -> CoreNode | None:

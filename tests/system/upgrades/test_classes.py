@@ -54,6 +54,12 @@ def breaks(old: Outcomes, new: Outcomes) -> list[str]:
     ]
 
 
+def is_stored_total(difference: str) -> bool:
+    """Whether another producer's value of an `init=False` field is read. 0.3.0 and 0.5.0 computed it again."""
+    was, _, now = difference.partition("\n    is  ")
+    return was.startswith("foreign-") and "computed field" in was and "'total': '99'" in now
+
+
 def is_guess(title: str, outcome: dict[str, Any]) -> bool:
     """Whether nothing tells two records of a union apart.
     0.3.0 always took the first, which was wrong for the second."""
@@ -64,7 +70,7 @@ class ClassTests(SynchronousTestCase):
     def compare(self, *releases: Release) -> None:
         for release in releases:
             old = outcomes(*releases)[release]
-            if found := breaks(old, outcomes(*releases)[None]):
+            if found := [each for each in breaks(old, outcomes(*releases)[None]) if not is_stored_total(each)]:
                 self.fail(f"{len(found)} differences from {release.commit}:\n" + "\n".join(sorted(found, key=len)[:20]))
             self.assertGreater(sum(each["right"] for each in old.values()), len(old) / 4)
 
