@@ -32,6 +32,19 @@ class GroupCase(ScriptedCase):
         self.always(apis.DESCRIBE_SHARE, one_row(group_state="Stable", members=members))
 
 
+class HiddenTopicTests(GroupCase):
+    def test_a_queue_with_a_hidden_topic(self):
+        """If this failed, the refusal would not name its cause, or the positions in other topics would be refused."""
+        self.share_group()
+        self.always(apis.DESCRIBE_SHARE, one_row(errors.TOPIC_AUTHORIZATION_FAILED))
+        self.fails(raised.NotAuthorised, self.client.describe_group("g"), "'g' reads a topic that this user may not")
+        self.always(apis.OFFSET_FETCH, one_row(errors.GROUP_ID_NOT_FOUND))
+        visible = {"topic_name": "stars", "partitions": [{"partition_index": 0, "start_offset": 3}]}
+        self.always(apis.DESCRIBE_SHARE_OFFSETS, {"groups": [{"topics": [visible]}]})
+        found = self.world.call(self.core.groups.offsets("g", self.core.deadline(1)))
+        self.assertEqual({tp: each.offset for tp, each in found.items()}, {("stars", 0): 3})
+
+
 class ListTests(GroupCase):
     def complete_list(self):
         return [each.name for each in self.world.call(self.core.groups.of_all_coordinators(self.core.deadline(0.5)))]

@@ -202,8 +202,8 @@ CALLS: dict[int, Call] = {
             (*MEMBER, CheckedByCall(DESCRIBE, TOPIC)),
         ),
         Call(
-            "ConsumerGroupDescribe", AssignedGroupApi.consumer_group_describe, READS, (EachRow(DESCRIBE, GROUP),),
-            DESCRIBED_GROUPS,
+            "ConsumerGroupDescribe", AssignedGroupApi.consumer_group_describe, READS,
+            (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)), DESCRIBED_GROUPS,
         ),
         Call(
             "StreamsGroupHeartbeat", AssignedGroupApi.streams_group_heartbeat, TRAFFIC,
@@ -244,8 +244,8 @@ CALLS: dict[int, Call] = {
             (*MEMBER, CheckedByCall(DESCRIBE, TOPIC)),
         ),
         Call(
-            "ShareGroupDescribe", AssignedGroupApi.share_group_describe, READS, (EachRow(DESCRIBE, GROUP),),
-            DESCRIBED_GROUPS,
+            "ShareGroupDescribe", AssignedGroupApi.share_group_describe, READS,
+            (EachRow(DESCRIBE, GROUP), CheckedByCall(DESCRIBE, TOPIC)), DESCRIBED_GROUPS,
         ),
         Call("ShareFetch", SteadyShareApi.share_fetch, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
         Call("ShareAcknowledge", SteadyShareApi.share_acknowledge, TRAFFIC, (*MEMBER, CheckedByCall(READ, TOPIC))),
@@ -377,7 +377,8 @@ CALLS: dict[int, Call] = {
             (WholeRequest(ALTER, CLUSTER, refuse=no_markers),),
         ),
         Call(
-            "DescribeTransactions", TransactionApi.describe_transactions, READS, (EachRow(DESCRIBE, TRANSACTIONAL_ID),),
+            "DescribeTransactions", TransactionApi.describe_transactions, READS,
+            (EachRow(DESCRIBE, TRANSACTIONAL_ID), CheckedByCall(DESCRIBE, TOPIC)),
             Rows("transactional_ids", "transaction_states", "transactional_id"),
         ),
         Call(

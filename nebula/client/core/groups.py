@@ -27,7 +27,7 @@ from nebula.errors.client import (
     from_kafka,
 )
 from nebula.model import DecodeError, TopicPartition
-from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS
+from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS, TOPIC_AUTHORIZATION_FAILED
 
 ALL_GROUPS: dict[str, list[str]] = {"states_filter": [], "types_filter": []}
 """The body of a ListGroups request without filters."""
@@ -267,6 +267,9 @@ class GroupCalls:
             await self._ask(name, apis.DESCRIBE_SHARE, body, "groups", deadline)
         except (InvalidGroup, UnsupportedByBroker):
             return False
+        except ClientError as refused:
+            if refused.kafka_code != TOPIC_AUTHORIZATION_FAILED:  # only a share group's members cause this error
+                raise
         return True
 
     async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
@@ -447,8 +450,9 @@ class GroupCalls:
             try:
                 response = await coordinator.call("main", api_key, body, self._cluster.timeout(deadline))
                 row: dict[str, Any] = response[rows][0] if rows is not None else response
-                if row["error_code"]:
-                    coordinator.refused(row["error_code"])
+                if code := row["error_code"]:
+                    is_hidden = code == TOPIC_AUTHORIZATION_FAILED
+                    coordinator.refused(code, " reads a topic that this user may not describe" if is_hidden else "")
                 return row
             except ClientError as failed:
                 if failed.retriable and doubts is not None:

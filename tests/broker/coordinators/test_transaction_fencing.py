@@ -47,6 +47,16 @@ class CoordinatorTestCase(ApiTestCase):
 
 
 class CoordinatorTests(CoordinatorTestCase):
+    def test_a_description_omits_hidden_topics(self):
+        """If this failed, an ACL on a transactional ID would reveal the topics that its producer writes."""
+        self.node.create("u")
+        for topic in "tu":
+            self.assert_ok(self.add(0, topic=topic))
+        self.allow(Operation.DESCRIBE, "x", Resource.TRANSACTIONAL_ID)
+        self.allow(Operation.DESCRIBE, "u")
+        response = self.assert_ok(self.ask("DescribeTransactions", transactional_ids=["x"]))
+        self.assertEqual(values(response, "topic"), ["u"])
+
     def test_refused_additions_open_no_transaction(self):
         """If this failed, a fenced producer, an invalid request or a verification would open a transaction."""
         self.assert_errors(self.add(0, producer_epoch=5, version=2), errors.PRODUCER_FENCED)

@@ -147,10 +147,10 @@ class AssignedGroupApi:
         A group of another protocol is not found, and Java's Admin then tries DescribeGroups."""
 
         def details(group: ConsumerGroup) -> dict[str, Any]:
-            return {
-                "assignor_name": group.assignor,
-                "members": [self._consumer_member(group, member) for member in group.roster],
-            }
+            members = [self._consumer_member(group, member) for member in group.roster]
+            self._check_assignments([row["assignment"] for row in members], caller)
+            self._check_assignments([row["target_assignment"] for row in members], caller)
+            return {"assignor_name": group.assignor, "members": members}
 
         return self._describe(body, caller, ConsumerGroup, "consumer", details)
 
@@ -221,9 +221,12 @@ class AssignedGroupApi:
     def share_group_describe(
         self, body: bodies.ShareGroupDescribeRequest, version: int, caller: Caller
     ) -> bodies.ShareGroupDescribeResponse:
+        """Handle ShareGroupDescribe. A group of another kind is not found."""
 
         def details(group: ShareGroup) -> dict[str, Any]:
-            return {"assignor_name": SIMPLE, "members": [self._share_member(member) for member in group.roster]}
+            members = [self._share_member(member) for member in group.roster]
+            self._check_assignments([row["assignment"] for row in members], caller)
+            return {"assignor_name": SIMPLE, "members": members}
 
         return self._describe(body, caller, ShareGroup, "share", details)
 
@@ -363,9 +366,15 @@ class AssignedGroupApi:
         """:raises GroupError: the group has no topology yet, or the caller may not describe all its topics."""
         if group.topology is None:
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a streams group.")
-        if not all(
-            self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in group.topology.named()
-        ):
+        self._check_topics(group.topology.named(), caller)
+
+    def _check_assignments(self, assignments: Iterable[Any], caller: Caller) -> None:
+        """:raises GroupError: the caller may not describe all topics of these results of `_assignment`."""
+        self._check_topics({row["topic_name"] for each in assignments for row in each["topic_partitions"]}, caller)
+
+    def _check_topics(self, topics: Iterable[str], caller: Caller) -> None:
+        """:raises GroupError: the caller may not describe all these topics. As in Kafka, the error names none."""
+        if not all(self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in topics):
             text = "The described group uses topics that the client is not authorized to describe."
             raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
 

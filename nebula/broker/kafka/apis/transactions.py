@@ -198,7 +198,8 @@ class TransactionApi:
             return {"transactional_id": name, "error_code": errors.TRANSACTIONAL_ID_NOT_FOUND}
         topics: dict[str, list[int]] = {}
         for topic, index in sorted(row.partitions):
-            topics.setdefault(topic, []).append(index)
+            if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic):
+                topics.setdefault(topic, []).append(index)
         return {
             "transactional_id": name,
             "error_code": 0,

@@ -83,6 +83,20 @@ class GroupAuthorizationTests(QueueTestCase):
             self.assert_errors(self.describe(topics=[{"topic_name": "t", "partitions": [0]}]), code)
             self.allow(Operation.DESCRIBE)
 
+    def test_assignments_need_an_acl_on_the_topic(self):
+        """If this failed, an ACL on a group would reveal the topics and partitions that its members read."""
+        epoch = self.assert_ok(self.join())["member_epoch"]
+        self.node.step_on(1)
+        self.assert_ok(self.join(member_epoch=epoch))
+        consumer = beat("m", 0, group_id="c", subscribed_topic_names=["t"], topic_partitions=[])
+        self.assert_ok(self.ask("ConsumerGroupHeartbeat", **consumer))
+        self.allow(Operation.DESCRIBE, "*", Resource.GROUP)
+        for code, topics in ((errors.TOPIC_AUTHORIZATION_FAILED, set()), (errors.NONE, {"t"})):
+            for api, group in (("ShareGroupDescribe", "g"), ("ConsumerGroupDescribe", "c")):
+                response = self.assert_errors(self.ask(api, group_ids=[group]), code)
+                self.assertEqual({*values(response, "topic_name")}, topics, api)
+            self.allow(Operation.DESCRIBE)
+
     def test_a_pattern_matches_only_permitted_topics(self):
         """If this failed, a pattern would assign topics that the member may not see, or schedule topics."""
         self.node.create(SCHEDULES_OF + "t", cleanup_policy="compact")
