@@ -216,7 +216,10 @@ class Administration:
         self, topic: str, partition: int, before: OffsetOrEnd, *, timeout: float | None = None
     ) -> int:
         """Delete the records below offset `before` (-1: all records).
-        Returns the offset at which the partition now begins."""
+        Returns the offset at which the partition now begins.
+
+        :raises NoSuchTopic: the topic or the partition does not exist.
+        """
         tp = TopicPartition(topic, partition)
         return await self._ask(lambda deadline: self._core.admin.delete_records(tp, before, deadline), timeout)
 

@@ -146,6 +146,12 @@ class TopicTests(ScriptedCase):
         (body,) = self.sent(apis.DELETE_RECORDS)
         self.assertEqual(body["topics"], [{"name": "stars", "partitions": [{"partition_index": 1, "offset": 7}]}])
 
+    def test_deleting_records_of_a_missing_partition(self):
+        """If this failed, a wrong partition number or topic name would be reported as a timeout."""
+        self.fails(raised.NoSuchTopic, self.client.delete_records("stars", 1, 7), "stars-1: the topic has 1 partition")
+        self.fails(raised.NoSuchTopic, self.client.delete_records("stras", 0, 7), "'stras'")
+        self.assertEqual(self.sent(apis.DELETE_RECORDS), [])
+
     def test_lists_of_topics(self):
         """If this failed, internal, failed or deleted topics would be listed."""
         self.assertEqual(self.result(self.client.topics()), ["stars"])

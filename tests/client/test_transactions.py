@@ -11,6 +11,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
+from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core.apis import (
     ADD_PARTITIONS_TO_TXN,
@@ -111,6 +112,13 @@ class CoreTests(Case):
             self.assertEqual(len(server.committed), 9 * (turn + 1))
         self.assertEqual(server.calls.count(INIT_PRODUCER_ID), 1)
         self.assertEqual(world.bugs, [])
+
+    def test_a_refused_timeout(self) -> None:
+        """Broken: the error for a timeout above the cluster's maximum would name neither the setting nor its limit."""
+        world, server = self.world_with(transaction_timeout=901)
+        server.refuse[INIT_PRODUCER_ID] = [errors.INVALID_TRANSACTION_TIMEOUT]
+        limit = MAX_TRANSACTION_TIMEOUT_MS // 1000
+        self.assertRaisesRegex(InvalidArgument, f"transaction_timeout=901: .* {limit} seconds", begin, world)
 
     def test_aborted(self) -> None:
         """Broken: what an aborted transaction had would enter the next one."""

@@ -250,6 +250,9 @@ class TopicCalls:
                 )
             return int(row["low_watermark"])
 
+        # `leader_call` would wait until the deadline for a topic or a partition that does not exist.
+        await self._cluster.topic(tp.topic, deadline)
+        await self._cluster.leader(tp, deadline)
         return await self._cluster.leader_call(tp, ask, deadline)
 
     async def configs(self, name: str, deadline: float, kind: int = TOPIC) -> dict[str, Config]:

@@ -407,6 +407,12 @@ class ClientTransactions:
                 again = False
                 await self._cluster.retried(f"initializing the transactional id {self.name!r}", once, deadline)
         except ClientError as refused:
+            if refused.kafka_code == errors.INVALID_TRANSACTION_TIMEOUT:
+                raise InvalidArgument(
+                    f"the cluster refuses transaction_timeout={self._cluster.settings.transaction_timeout:g}: it must "
+                    "be between 0.001 and 900 seconds (with Apache Kafka, at most transaction.max.timeout.ms)",
+                    kafka_code=refused.kafka_code,
+                ) from None
             if refused.kafka_code not in FENCED:
                 raise
             self.over = ProducerFenced(
