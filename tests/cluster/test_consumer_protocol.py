@@ -9,7 +9,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import MembershipResult
 from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
 from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
-from nebula.cluster.wrapping import latest
+from nebula.cluster.wrapping import latest_counter
 from nebula.wire import errors
 from tests.cluster.consumer_story import ConsumerStory, places
 from tests.cluster.outcomes import code
@@ -64,7 +64,7 @@ class RebalanceTests(ConsumerStory):
 
     def test_the_latest_epoch_may_have_wrapped(self):
         """If this failed, a group would return to the classic protocol with an outdated generation."""
-        self.assertEqual((latest(0, 2**31 - 1, -2), latest(2**31 - 2, 2, 2**31 - 1)), (2**31 - 1, 2))
+        self.assertEqual((latest_counter(0, 2**31 - 1, -2), latest_counter(2**31 - 2, 2, 2**31 - 1)), (2**31 - 1, 2))
 
     def test_nothing_new_is_told_as_null(self) -> None:
         """Broken: members lose their partitions with each heartbeat, for an empty list means none."""

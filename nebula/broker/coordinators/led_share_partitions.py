@@ -32,7 +32,7 @@ from nebula.cluster.shares.partition import (
     duration_ms,
 )
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
-from nebula.cluster.wrapping import wrapped
+from nebula.cluster.wrapping import wrap_counter
 from nebula.errors.words import format_count
 from nebula.model import Offset
 from nebula.storage import CorruptLog, NotLocal
@@ -63,7 +63,7 @@ class FailedWrites(NamedTuple):
     first_at: float
     last_at: float
     code: int
-    """The error code of the last write."""
+    """The error code of the last failed write."""
 
 
 class GroupTopic(NamedTuple):
@@ -105,7 +105,7 @@ class LedSharePartitions:
         self._lost: dict[str, tuple[int, float]] = {}
         """For each group, the jobs that it has given up without a dead letter, and when it lost the last one."""
         self._failed_writes: dict[ShareKey, FailedWrites] = {}
-        """These outlast a `LedSharePartition`, which some errors end."""
+        """The failed writes of each partition's state. They outlast its `LedSharePartition`, which some errors end."""
         self.is_stopping = False
         """Whether the node is closing its connections. That is no fault of their members, which keep their locks."""
         self._look_at = 0.0
@@ -568,7 +568,7 @@ class LedSharePartition:
         self._in_flight, self._waiting = StateWrite(machine.version, letters, self._waiting), []
         spans = tuple(machine.stored(*self._moment()))
         self._state = ShareState(
-            last.state_epoch, self.term, wrapped(last.serial + 1), machine.start, machine.settled, spans, *last[6:]
+            last.state_epoch, self.term, wrap_counter(last.serial + 1), machine.start, machine.settled, spans, *last[6:]
         )
         return self._state
 

@@ -47,7 +47,7 @@ from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, StoredSpan
 from nebula.cluster.shares import records as formats
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState
-from nebula.cluster.wrapping import is_later, wrapped
+from nebula.cluster.wrapping import is_later, wrap_counter
 from nebula.levels import SHARE_NOTICES, SHARE_STATES_BY_GROUP
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Term, TopicPartition
 from nebula.rare_branches import mark_rare
@@ -152,7 +152,7 @@ class ShareStateShard(Shard):
         known, now_ms = self.states.get(key), self.wall_ms()
         if known is None and self.nbytes > MAX_SHARD_BYTES:
             return fail(ShareRefused(errors.POLICY_VIOLATION, "share groups are consuming too many partitions"))
-        epoch = wrapped(max(state_epoch, known.state_epoch + 1 if known is not None else 0))
+        epoch = wrap_counter(max(state_epoch, known.state_epoch + 1 if known is not None else 0))
         leader_epoch = known.leader_epoch if known is not None else -1
         spans = tuple(StoredSpan(*row) for row in rows)
         machine = SharePartition(start, spans)

@@ -115,7 +115,7 @@ class JobScheduler:
         """The session that has asked for a job that must run alone, until that has ended."""
         self._drain_s, self._drain_until = DRAIN_S, math.inf
         self._long_jobs: set[Hashable] = set()
-        """The jobs that have outlasted the wait before such a job."""
+        """The jobs that have outlasted the wait before a job that must run alone."""
 
     def pump_soon(self) -> None:
         """Schedule the next requests, once per loop iteration."""

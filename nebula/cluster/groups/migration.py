@@ -18,7 +18,7 @@ from nebula.cluster.groups.classic.member import (
 )
 from nebula.cluster.groups.consumer import ClassicPart, ConsumerGroup, ConsumerHeartbeat, ConsumerMember
 from nebula.cluster.groups.group_error import GroupError, GroupReply, answer_if_saved
-from nebula.cluster.wrapping import is_later, latest
+from nebula.cluster.wrapping import is_later, latest_counter
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -70,7 +70,7 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
     protocol = next(filter(set(known[0]).intersection(*known).__contains__, known[0]))
-    generation = latest(group.epoch_at_last_leave, *(member.epoch for member, _classic in members))
+    generation = latest_counter(group.epoch_at_last_leave, *(member.epoch for member, _classic in members))
     rows = [
         {
             "member_id": member.member_id,

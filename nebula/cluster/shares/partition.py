@@ -374,7 +374,7 @@ class SharePartition:
         return (span for span in self._spans if span.state is AVAILABLE and not span.until)
 
     def _isolated(self, spans: Iterable[RecordSpan], often: int, last: int, only_crashed: bool) -> Iterator[RecordSpan]:
-        """The same spans, in which each suspect record that was in a crash appears as a last attempt."""
+        """A copy of `spans` in which each suspect record that was in a crash appears as a last attempt."""
         crashes = self.uncounted.crashes
         crashed = sorted(crashes)
         for span in spans:

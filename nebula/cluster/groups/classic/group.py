@@ -23,7 +23,7 @@ from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved, a
 from nebula.cluster.groups.offsets import OffsetLimits, OffsetsOwner
 from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
 from nebula.cluster.groups.records import group_value
-from nebula.cluster.wrapping import wrapped
+from nebula.cluster.wrapping import wrap_counter
 from nebula.model import InvariantBroken
 from nebula.wire import errors
 
@@ -316,7 +316,7 @@ class Group(OffsetsOwner):
             self._deadline = now + max(self._longest_s(), 1.0)
             self._wake(self._deadline)
             return
-        self.generation = wrapped(self.generation + 1)
+        self.generation = wrap_counter(self.generation + 1)
         self._left_topics = frozenset()
         if not joined:
             self._move(GroupTransition.NOBODY_JOINED)

@@ -37,7 +37,7 @@ from nebula.cluster.groups.streams.topology import (
     read_topology,
     topology_body,
 )
-from nebula.cluster.wrapping import wrapped
+from nebula.cluster.wrapping import wrap_counter
 from nebula.wire import errors
 
 
@@ -229,7 +229,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         if ask.shutdown:
             self._shutdown_by = self._shutdown_by or ask.member_id
         if response.assigned is not None and self.members[ask.member_id].endpoint is not None:
-            self.endpoint_epoch = wrapped(self.endpoint_epoch + 1)
+            self.endpoint_epoch = wrap_counter(self.endpoint_epoch + 1)
         return response
 
     def _leave(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
@@ -284,7 +284,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
     def remove(self, member: StreamsMember) -> None:
         super().remove(member)
         if member.endpoint is not None:
-            self.endpoint_epoch = wrapped(self.endpoint_epoch + 1)
+            self.endpoint_epoch = wrap_counter(self.endpoint_epoch + 1)
         if not self.live:
             self._shutdown_by = ""
 
