@@ -147,6 +147,8 @@ STANDBY: Level = SEVENTH
 """Mirrors copy share groups, group configs and users. The nodes finish a promotion, and can fence its source."""
 FIRST_POSITIONS: Level = SEVENTH
 """The offsets with which a reset creates a group are marked, so that it can still become a share group."""
+INTERNAL_REPLICATION: Level = EIGHTH
+"""The controller gives internal topics three replicas once the cluster has three machines."""
 
 
 class FinalizedLevel:

@@ -9,6 +9,7 @@ from functools import cached_property, partial, wraps
 from typing import Any, TypeVar
 
 from nebula.broker.cluster_secret.node_security import NodeSecurity
+from nebula.broker.control.internal_replication import InternalReplication
 from nebula.broker.control.last_backup import LastBackup
 from nebula.broker.control.maintenance import Maintenance
 from nebula.broker.http.console import queues
@@ -84,6 +85,10 @@ class NodeServices(NodeCore):
     @service
     def maintenance(self) -> Maintenance:
         return Maintenance(self.view, self.replicas, self.calls)
+
+    @service
+    def internal_replication(self) -> InternalReplication:
+        return InternalReplication(self.view)
 
     @service
     def mirrors(self) -> Mirrors:

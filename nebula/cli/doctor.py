@@ -25,6 +25,7 @@ from nebula.cli.output import format_count, output_option, printable, show, slow
 from nebula.cli.reports import cluster_report, fetch_report, further_report, leaving_out, reporter_id
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, has_first_release, upgrade_levels
+from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.client import (
     AuthenticationFailed,
     CertificateRefused,
@@ -46,6 +47,7 @@ from nebula.errors.words import (
     join_names,
     upgrade_in_progress,
 )
+from nebula.supervisor.names import machine_of
 
 SLOW_MS = 500.0
 """A node whose loop stood still for longer is marked."""
@@ -389,10 +391,14 @@ def _placement(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:
     except ClientError:
         return
     gaining = {node for tp, goal in moves.items() for node in goal if node not in now[tp]}
+    command = "nebula members balance"
+    machines = {machine_of(node["node"]) for node in active}
+    if len(machines) >= DEFAULT_REPLICAS and any(len(held) < DEFAULT_REPLICAS for held in now.values()):
+        command += f" --replicas {DEFAULT_REPLICAS}"  # balancing alone would spread the only copies over all disks
     for node in sparse:
         if node["id"] in gaining:
             text = f"has {format_count(node['replicas'], 'replica')}, while the average node has {mean:,.0f}"
-            yield Finding("warn", "balance", node["node"], text, "Run `nebula members balance`.")
+            yield Finding("warn", "balance", node["node"], text, f"Run `{command}`.")
 
 
 def _security(client: Any, nodes: list[dict[str, Any]]) -> Iterator[Finding]:

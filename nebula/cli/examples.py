@@ -120,7 +120,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "members list": ("nebula members list",),
     "members drain": ("nebula members drain n4", "nebula members drain n4 --fewer"),
     "members undrain": ("nebula members undrain n4",),
-    "members balance": ("nebula members balance", "nebula members balance --throttle 50m --yes"),
+    "members balance": (
+        "nebula members balance", "nebula members balance --throttle 50m --yes",
+        "nebula members balance --replicas 3 --yes",
+    ),
     "members spread": ("nebula members spread", "nebula members spread --yes"),
     "members remove": ("nebula members remove n4", "nebula members remove n4 --yes"),
     "leader": ("nebula leader", "nebula leader orders 2"),

@@ -225,6 +225,15 @@ def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None
 
 @click.command()
 @click.option(
+    "-r",
+    "--replicas",
+    "--replication-factor",
+    "replicas",
+    type=click.IntRange(1, 1000),
+    default=1,
+    help="Also give every partition at least this many replicas. None loses a replica.",
+)
+@click.option(
     "--throttle",
     metavar="BYTES",
     callback=_rate,
@@ -240,10 +249,10 @@ def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None
 @click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
 @output_option
-def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, output: str) -> None:
+def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brokers: Any, output: str) -> None:
     """Balance replicas and leaders across all nodes that are not drained, for example after adding a node.
 
-    Producers and consumers keep working.
+    After growing a cluster to three nodes, add --replicas 3. Producers and consumers keep working.
     If you interrupt the command, the moves in progress finish; rerun it to continue.
     """
     with connect(brokers) as client:
@@ -253,14 +262,21 @@ def balance(throttle: int | None, max_moves: int, yes: bool, brokers: Any, outpu
             raise click.ClickException(
                 f"cannot balance while nodes are down: {join_names(down)}. Start them, or drain them"
             )
+        if replicas > (active := sum(not each.drained for each in known)):
+            raise click.ClickException(
+                f"a replication factor of {replicas} needs {replicas} nodes, but the cluster has "
+                f"{format_count(active, 'node')} in service. Start more nodes first"
+            )
         now = replica_moves.current_replicas(client)
-        moves = replica_moves.balancing(client, known, now)
+        moves = replica_moves.balancing(client, known, now, replicas)
         copied = _bytes_to_copy(client, now, moves)
         show(_balance_rows(known, now, now | moves), output)
         plan = f"move {format_count(len(copied), 'partition')} ({_size(copied.values())})"
         plan += (
             f" and change the preferred leader of {len(moves) - len(copied):,} more" if len(moves) > len(copied) else ""
         )
+        if raised := {tp.topic for tp, goal in moves.items() if len(goal) > len(now[tp])}:
+            plan += f", which raises the replication factor of {format_count(len(raised), 'topic')} to {replicas}"
         if moves:
             click.echo(f"will {plan}" if yes else f"would {plan}; add --yes to do it", err=True)
         if yes:

@@ -17,7 +17,7 @@ import click
 
 from nebula.cli.output import format_count, progress
 from nebula.cli.reports import first_report, leaving_out
-from nebula.cluster.placement import plan_balance
+from nebula.cluster.placement import plan_balance, plan_replication
 from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:
@@ -93,9 +93,11 @@ def machines(known: Iterable[NamedNode]) -> dict[int, str]:
     return {node.id: machine_of(node.name) for node in known}
 
 
-def balancing(client: Any, known: Sequence[NamedNode], now: WantedReplicas) -> WantedReplicas:
+def balancing(client: Any, known: Sequence[NamedNode], now: WantedReplicas, min_replicas: int = 1) -> WantedReplicas:
     """Plan `nebula members balance`."""
-    return plan_balance(now, [each.id for each in known if not each.drained], racks(client), machines(known))
+    active, where = [each.id for each in known if not each.drained], racks(client)
+    raised = plan_replication(now, active, min_replicas, where, machines(known))
+    return raised | plan_balance(now | raised, active, where, machines(known))
 
 
 def order(client: Any, known: Sequence[NamedNode], name: str, subject: str) -> None:

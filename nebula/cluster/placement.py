@@ -21,6 +21,8 @@ N = TypeVar("N", int, str)
 """A node: by its number, or by its name."""
 NO_RACKS: Mapping[Any, str] = {}
 NO_MACHINES: Mapping[Any, str] = {}
+DEFAULT_REPLICAS = 3
+"""The lowest replication factor that tolerates the failure of a node."""
 
 
 def _domains(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any], tuple[object, object]]:
@@ -147,6 +149,28 @@ def plan_drain(
         else:
             stuck.append(tp)
     return moves, stuck
+
+
+def plan_replication(
+    known: Mapping[P, Sequence[N]],
+    nodes: Sequence[N],
+    factor: int,
+    racks: Mapping[N, str] = NO_RACKS,
+    machines: Mapping[N, str] = NO_MACHINES,
+) -> dict[P, list[N]]:
+    """The new nodes of each partition that has fewer than `factor` replicas, as far as `nodes` has any to add.
+
+    The present replicas and the preferred leader stay. Other machines and racks are chosen first, and then the nodes
+    with the fewest replicas.
+    """
+    load = Counter(each for held in known.values() for each in held)
+    moves: dict[P, list[N]] = {}
+    for partition, held in sorted(item for item in known.items() if len(item[1]) < factor):
+        free = sorted((each for each in nodes if each not in held), key=lambda each: (load[each], each))
+        if added := choose(free, factor - len(held), racks, held, machines):
+            load.update(added)
+            moves[partition] = [*held, *added]
+    return moves
 
 
 def spread_over_racks(

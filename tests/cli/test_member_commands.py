@@ -179,6 +179,18 @@ class BalanceTests(FakeClusterCase):
         self.topics.clear()
         self.expect(0, "members balance", "is balanced", without=["would"])
 
+    def test_replicas_are_added_and_never_removed(self):
+        """If this failed, a grown cluster would keep the only copy of its records, or a topic would lose a replica."""
+        self.topics["wide"] = [partition(0, (2, 3, 1))]
+        self.expect(0, "members balance --replicas 3", "move 3 partitions (60.0 MiB), which raises", "of 1 topic to 3")
+        self.expect(0, "members balance --replicas 3 --yes", "is balanced", changes=None)
+        goals = {tp: nodes for _, moves in self.client.changes for tp, nodes in moves.items() if tp.topic == "orders"}
+        self.assertEqual([sorted(nodes) for nodes in goals.values()], [[1, 2, 3]] * 3)
+        self.assertEqual(sorted(nodes[0] for nodes in goals.values()), [1, 2, 3])
+        self.assertEqual(self.columns(0, "members balance -r 2", "replicas_after"), [(3,), (3,), (3,)])
+        self.nodes[3]["drained"] = True
+        self.expect(1, "members balance --replicas 3 --yes", "needs 3 nodes, but the cluster has 2 nodes in service")
+
     def test_nodes_that_are_down_or_drained(self):
         """If this failed, replicas would move to a node that cannot take them."""
         self.stop_node(3)

@@ -15,6 +15,7 @@ The controller is Raft group 0; its log holds the cluster's state (`nebula.clust
   from the controller in blocks.
 - `assigned_replicas`, `replica_mover`: open and move replicas to match the state.
 - `maintenance`: the operator's orders to drain a node and to recreate a lost partition.
+- `internal_replication`: adds replicas to the internal topics when the cluster has grown.
 - `last_backup`: the time of the last complete backup, for monitoring.
 - `cluster_level`: which releases the nodes run, and which features the cluster may use.
 - `links`: the interface to the peer links that these modules need.

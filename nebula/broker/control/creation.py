@@ -28,7 +28,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import AddPartitions, CreateTopic, Reassign
 from nebula.cluster.config_edits import validate_topic
 from nebula.cluster.configs import FENCED, validate_configs
-from nebula.cluster.placement import place
+from nebula.cluster.placement import DEFAULT_REPLICAS, place
 from nebula.cluster.schedules import (
     ONE_PARTITION,
     default_configs,
@@ -221,7 +221,7 @@ def place_partitions(
     :raises ReplicaCountRefused: there are fewer nodes than replicas.
     """
     names = state.active_nodes
-    factor = min(3, len({*map(machine_of, names)})) if replication == -1 else replication
+    factor = min(DEFAULT_REPLICAS, len({*map(machine_of, names)})) if replication == -1 else replication
     if not 1 <= factor <= len(names):
         drained = f" Drained nodes accept no replicas: {', '.join(sorted(state.drained))}." if state.drained else ""
         raise ReplicaCountRefused(f"Replication factor: {factor} larger than available brokers: {len(names)}.{drained}")

@@ -10,6 +10,7 @@ from nebula.broker.monitoring.partition_health import ExpectedPartition, Partiti
 from nebula.broker.monitoring.report_types import ReplicaRow
 from nebula.broker.monitoring.types import LostPartition, NodeState, StopResponse, Verdict
 from nebula.broker.services.problems import HealthProblem, VerdictStatus
+from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.words import (
     MAKE_DISK_SPACE,
     NEXT_UPGRADE_STEP,
@@ -19,6 +20,7 @@ from nebula.errors.words import (
     upgrade_in_progress,
 )
 from nebula.model import NodeName
+from nebula.supervisor.names import machine_of
 
 SHOWN = 3
 MINOR_PROBLEMS = ("group", "turn", "file_system")
@@ -135,19 +137,29 @@ def verdict(
     if tight:
         text = f"Replicas of {some(tight)} are catching up: one more failure would stop these partitions."
         return _verdict("warn", text, "Do not stop a node until they have caught up.")
-    return _healthy(len(nodes), few, problems)
+    return _healthy(nodes, few, problems)
 
 
-def _healthy(size: int, few: Sequence[PartitionHealth], problems: Sequence[HealthProblem]) -> Verdict:
-    """The verdict on a cluster of `size` nodes without a fault. No other verdict begins with "Everything works"."""
-    if size < 3:
-        tolerance = f"With {format_count(size, 'node')}, the cluster cannot tolerate a failure."
+def _healthy(nodes: Sequence[NodeSeen], few: Sequence[PartitionHealth], problems: Sequence[HealthProblem]) -> Verdict:
+    """The verdict on a cluster without a fault. No other verdict begins with "Everything works"."""
+    if len(nodes) < 3:
+        tolerance = f"With {format_count(len(nodes), 'node')}, the cluster cannot tolerate a failure."
     else:
         tolerance = f"A node failure {_stops(few)}." if few else "The cluster can tolerate the failure of any one node."
     volatile = next((each for each in problems if each["kind"] == "file_system"), None)
     if volatile is not None:
         return _verdict("ok", f"{volatile['text']} {tolerance}", volatile["todo"])
-    return _verdict("ok", f"Everything works. {tolerance}", None)
+    return _verdict("ok", f"Everything works. {tolerance}", _replication_advice(nodes, few))
+
+
+def _replication_advice(nodes: Sequence[NodeSeen], few: Sequence[PartitionHealth]) -> str | None:
+    """The advice for topics with too few replicas, if the cluster has the machines for more."""
+    machines = {machine_of(node.name) for node in nodes if not node.drained}
+    if len(machines) >= DEFAULT_REPLICAS and any(
+        each.expected.topic and each.voters < DEFAULT_REPLICAS for each in few
+    ):
+        return f"Add replicas with `nebula members balance --replicas {DEFAULT_REPLICAS}`."
+    return None
 
 
 def _partial_failure(

@@ -222,13 +222,16 @@ class VerdictTests(SynchronousTestCase):
         alone = replica("leader", voters=("n2",), matches=())
         few = {name: ExpectedPartition(f"{name}-0", name, 0, group, ("n2",)) for group, name in enumerate("abcde", 10)}
         rows = [assess_health(place, ["n2"], {"n2": alone._replace(group=place.group)}, {}) for place in few.values()]
+        advice = "Add replicas with `nebula members balance --replicas 3`."
         for number, named in (
             (1, "a, which has a single replica"),
             (2, "a or b, which have a single replica"),
             (5, "a, b, c or 2 more topics, which have a single replica"),
         ):
             said = self.said(UP, health(), *rows[:number])
-            self.assertEqual(said, ("ok", f"Everything works. A node failure may stop {named}.", None))
+            self.assertEqual(said, ("ok", f"Everything works. A node failure may stop {named}.", advice))
+        for third in (NodeSeen("n1.w2", "up"), NodeSeen("n3", "up", drained=True)):
+            self.assertIsNone(self.said([*UP[:2], third], health(), rows[0])[2])
         two = assess_health(
             few["a"]._replace(hosts=("n1", "n2")), ["n1", "n2"], {"n2": alone._replace(voters=("n1", "n2"))}, {}
         )

@@ -88,6 +88,27 @@ HEALTHY = "Everything works. The cluster can tolerate the failure of any one nod
 
 
 class NodeTests(RunbookCase):
+    def test_grow_from_one_node_to_three(self) -> None:
+        """If this failed, the disk of the first node would still have the only copy of records or of offsets."""
+        first = self.enterContext(
+            ProcessCluster(1, self.terminal.base, str(self.terminal.folder), {"OFFSETS_PARTITIONS": "2"})
+        )
+        with self.client() as client:
+            client.create_topic("orders", PARTITIONS)
+            self.publish()
+            client.reset_group("billing", "orders", "latest")
+        start, balance = steps("scaling.md", "Grow from one node to three")
+        for line in start.text.splitlines():
+            self.terminal.serve(line)
+        self.assert_doctor(*commands(balance)[0][1])  # by then the offsets have their replicas
+        self.terminal.play(balance)
+        self.assert_doctor(HEALTHY)
+        self.publish()
+        first.kill("n1")
+        self.assert_records(2)
+        with self.client() as client:
+            self.assertEqual([*client.group_offsets("billing").values()], [RECORDS] * PARTITIONS)
+
     def test_grow_reassign_and_shrink(self) -> None:
         """If this failed, the manual's steps would leave a new node empty, lose records,
         or end with wrong advice from doctor."""
@@ -179,7 +200,10 @@ class NodeTests(RunbookCase):
             refused = self.assertRaises(ClientError, client.order, 1, "recreate", "scratch-1")
             self.assertIn("may still have records", str(refused))
             self.terminal.play(recreate)
-            self.assert_doctor("Everything works. A node failure may stop scratch, which has a single replica.")
+            self.assert_doctor(
+                "Everything works. A node failure may stop scratch, which has a single replica.",
+                "Do: add replicas with `nebula members balance --replicas 3`.",
+            )
             client.publish("scratch", None, "new", partition=0)
             for name in cluster.names:
                 cluster.stop(name)
