@@ -137,7 +137,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "log rescue": ("nebula log rescue ./data_n3 -b 10.0.0.9:7001", "nebula log rescue ./data_n3 -t orders --yes"),
     "upgrade": ("nebula upgrade", "nebula upgrade --yes"),
     "user": ("nebula user add alice", "nebula user list"),
-    "user add": ("nebula user add alice", "nebula user add alice --generate > alice.password"),
+    "user add": ("nebula user add alice", "nebula user add alice --generate-file alice.password --if-not-exists"),
     "user list": ("nebula user list",),
     "user passwd": ("nebula user passwd alice", "nebula user passwd alice --password-file new.txt"),
     "user remove": ("nebula user remove alice --yes",),

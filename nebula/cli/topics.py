@@ -24,8 +24,8 @@ from nebula.cli.schedules import pending_counts
 from nebula.cli.tier import COLUMNS, tier_columns
 from nebula.cluster.config_deletions import deletion_warning
 from nebula.cluster.config_units import in_words, plain_number
-from nebula.cluster.configs import BadConfig, find_definition
-from nebula.errors.client import ClientError, OffsetOutOfRange
+from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
+from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
 from nebula.errors.words import format_duration
 
 CONFIG = click.option(
@@ -74,15 +74,24 @@ def parse_configs(texts: tuple[str, ...], bad_value: type[click.ClickException] 
     help="Replication factor (default: up to 3).",
 )
 @CONFIG
+@click.option("--if-not-exists", is_flag=True, help="Succeed if the topic exists, and leave it as it is.")
 @brokers_option
-def create(name: str, partitions: int | None, replicas: int | None, configs: tuple[str, ...], brokers: Any) -> None:
+def create(
+    name: str, partitions: int | None, replicas: int | None, configs: tuple[str, ...], if_not_exists: bool, brokers: Any
+) -> None:
     """Create the topic NAME."""
     with connect(brokers) as client:
-        client.create_topic(name, partitions or -1, replicas or -1, parse_configs(configs))
+        outcome = f"created {name}"
+        try:
+            client.create_topic(name, partitions or -1, replicas or -1, parse_configs(configs))
+        except TopicExists:
+            if not if_not_exists:
+                raise
+            outcome = f"{name} already exists, and was not changed"
         info = client.describe_topic(name, offsets=False)
     first = info.partitions[0]
     click.echo(
-        f"created {name}: {format_count(len(info.partitions), 'partition')} on "
+        f"{outcome}: {format_count(len(info.partitions), 'partition')} on "
         f"{format_count(len(first.replicas), 'node')} each",
         err=True,
     )
@@ -234,7 +243,14 @@ def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tu
         if changes:
             _alter_configs(client, name, changes)
         if partitions is not None:
-            client.add_partitions(name, partitions)
+            try:
+                client.add_partitions(name, partitions)
+            except InvalidPartitions:  # Kafka's protocol also refuses the present count
+                if len(client.describe_topic(name, offsets=False).partitions) != partitions:
+                    raise
+                click.echo(f"{name} already has {format_count(partitions, 'partition')}", err=True)
+                if not changes:
+                    return
     click.echo(f"changed {name}", err=True)
 
 
@@ -274,6 +290,8 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
         row, pending, not_uploaded = _row(info, {}), pending_counts(client, name), _count_not_uploaded(client, info)
         if yes:
             client.delete_topic(name)
+        elif _is_protected(client, name):
+            raise TopicProtected(f"{name} is protected from deletion by the config {DELETION_PROTECTION}")
     records = format_count(row["records"], "record") if row["records"] is not None else "some records"
     what = f"{name}: {format_count(row['partitions'], 'partition')}, {records}"
     for count in pending.values():
@@ -281,6 +299,14 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
     click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
     if not_uploaded:
         click.echo(f"the bucket lacks {format_count(not_uploaded, 'record')}, which no restore from it has", err=True)
+
+
+def _is_protected(client: Any, name: str) -> bool:
+    """Whether a topic is known to be protected from deletion."""
+    with suppress(ClientError):  # deleting a topic needs no permission to read its configs
+        config = client.topic_configs(name).get(DELETION_PROTECTION)
+        return config is not None and config.value == "true"
+    return False
 
 
 def _count_not_uploaded(client: Any, info: Any) -> int:

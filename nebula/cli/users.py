@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import secrets
+import stat
 import sys
+from contextlib import suppress
+from functools import partial
 from typing import Any, BinaryIO, TypeVar
 
 import click
@@ -68,16 +72,55 @@ def _password(name: str, password_file: BinaryIO | None, generate: bool) -> str:
     return click.prompt(f"Password for {name}", hide_input=True, confirmation_prompt=True, err=True)
 
 
-def _set(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool, there: bool) -> None:
+def _kept_password(name: str, path: str) -> str:
+    """The password in a file, which is created with a new one if it does not exist.
+
+    The file is written before the user is added, so that an interrupted command loses no password.
+    """
+    with suppress(FileExistsError), open(path, "x", encoding="utf-8", opener=partial(os.open, mode=0o600)) as new:
+        new.write(_password(name, None, generate=True) + "\n")
+    with open(path, "rb") as file:
+        return _password(name, file, generate=False)
+
+
+def _is_output_an_empty_file() -> bool:
+    """Whether standard output is an empty file, as after the shell's `> FILE`, and not a log of both streams."""
+    with suppress(OSError, ValueError):  # a stream that is no file
+        status = os.fstat(sys.stdout.fileno())
+        return stat.S_ISREG(status.st_mode) and not status.st_size and not os.path.samestat(status, os.fstat(2))
+    return False
+
+
+def _leave_existing(name: str, generate: bool) -> None:
+    """End `add --if-not-exists` for a user that exists."""
+    if generate and _is_output_an_empty_file():
+        raise click.ClickException(
+            f"user {name!r} already exists, so no password was generated, and the output file is empty. "
+            "The shell's > empties a file on every run; use --generate-file FILE instead"
+        )
+    click.echo(f"{name} already exists, and keeps its password", err=True)
+
+
+def _set(
+    name: str,
+    brokers: Any,
+    password_file: BinaryIO | None,
+    generate: bool,
+    there: bool,
+    if_not_exists: bool = False,
+    generate_file: str | None = None,
+) -> None:
     with connect(brokers) as client:
         if any(each.name == name for each in client.users()) != there:
+            if if_not_exists:
+                return _leave_existing(name, generate)
             help_ = (
                 f"there is no user {name!r}; add it with `nebula user add`"
                 if there
                 else (f"user {name!r} already exists; to change the password, run `nebula user passwd {name}`")
             )
             raise click.ClickException(help_)
-        password = _password(name, password_file, generate)
+        password = _kept_password(name, generate_file) if generate_file else _password(name, password_file, generate)
         client.set_password(name, password)
     if generate:
         keep_private(sys.stdout)
@@ -98,10 +141,25 @@ def list_(brokers: Any, output: str) -> None:
 @click.command()
 @NAME
 @password_options
+@click.option(
+    "--generate-file",
+    type=click.Path(dir_okay=False),
+    help="Generate a password into this file, which only you can read. If the file exists, use its password.",
+)
+@click.option("--if-not-exists", is_flag=True, help="Succeed if the user exists, and keep the password.")
 @brokers_option
-def add(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool) -> None:
+def add(
+    name: str,
+    brokers: Any,
+    password_file: BinaryIO | None,
+    generate: bool,
+    generate_file: str | None,
+    if_not_exists: bool,
+) -> None:
     """Add the user NAME."""
-    _set(name, brokers, password_file, generate, there=False)
+    if generate_file and (generate or password_file):
+        raise click.UsageError("--generate-file cannot be combined with --generate or --password-file")
+    _set(name, brokers, password_file, generate, there=False, if_not_exists=if_not_exists, generate_file=generate_file)
 
 
 @click.command()

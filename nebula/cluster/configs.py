@@ -162,6 +162,8 @@ nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
 nebula.retention.consumed boolean default=false since=1 shortcuts=both
   Whether to delete records once every group that commits offsets for the partition has consumed them, without waiting for retention.ms or
   retention.bytes.
+nebula.deletion.protection boolean default=false since=8 shortcuts=both
+  If true, nobody can delete the topic or its schedule topic, not even a super user. Its records can still expire or be trimmed.
 max.message.bytes int default=1048588 high={MAX_BATCH} since=1 shortcuts=both broker=message.max.bytes copied=true
   Maximum size of a record batch, after compression.
 min.insync.replicas int default=1 low=1 since=1 shortcuts=fast_path broker=min.insync.replicas
@@ -239,6 +241,7 @@ confluent.value.schema.validation boolean default=false choices=true,false since
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """  # noqa: E501
 UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.max.pending"
+DELETION_PROTECTION = "nebula.deletion.protection"
 COMPACTION_LAGS = "min.compaction.lag.ms", "max.compaction.lag.ms"
 ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"

@@ -165,11 +165,13 @@ def plan_replication(
     """
     load = Counter(each for held in known.values() for each in held)
     moves: dict[P, list[N]] = {}
-    for partition, held in sorted(item for item in known.items() if len(item[1]) < factor):
-        free = sorted((each for each in nodes if each not in held), key=lambda each: (load[each], each))
-        if added := choose(free, factor - len(held), racks, held, machines):
+    for partition in sorted(each for each in known if len(known[each]) < factor):
+        present = known[partition]
+        free = sorted((each for each in nodes if each not in present), key=load.__getitem__)
+        added = choose(free, factor - len(present), racks, present, machines)
+        if added:
             load.update(added)
-            moves[partition] = [*held, *added]
+            moves[partition] = list(present) + added
     return moves
 
 

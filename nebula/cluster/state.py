@@ -402,6 +402,8 @@ class ClusterState:
         topic = self.topics.topics.get(command.name)
         if topic is None or (command.topic_id and topic.topic_id != command.topic_id):
             return refused_result("UnknownTopic", f"Topic '{command.name}' does not exist.")
+        if refusal := self.topics.deletion_refusal(topic):
+            return refused_result("DeletionRefused", refusal)
         self.former_term = max(self.former_term, command.term)
         return {"groups": [p.group for p in self.topics.remove(command.name).partitions], "topic_id": topic.topic_id}
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
-from nebula.cluster.configs import restored
+from nebula.cluster.configs import DELETION_PROTECTION, restored
 from nebula.cluster.json_forms import from_json
 from nebula.levels import FIRST, ORDINARY_TOPICS, SCHEDULES, Level
 from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
@@ -188,6 +188,17 @@ class TopicManager:
         """The schedule topic of `target`, if it has one."""
         topic = self.topics.get(schedule_topic(target))
         return topic if topic is not None and topic.holds_schedules else None
+
+    def deletion_refusal(self, topic: Topic) -> str:
+        """The reason why `topic` is protected from deletion; empty if it is not.
+
+        A topic and its schedule topic are deleted together, so the protection of one covers both.
+        """
+        partner = self.topics.get(target_of(topic.name)) if topic.holds_schedules else self.schedules_of(topic.name)
+        for each in (topic, partner):
+            if each is not None and each.own.get(DELETION_PROTECTION) == "true":
+                return f"Topic '{each.name}' is protected from deletion by its config {DELETION_PROTECTION}."
+        return ""
 
     def acl_name(self, name: str) -> str:
         """The topic whose ACLs apply to `name`. A schedule topic has those of its target, because its records end up

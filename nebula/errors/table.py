@@ -82,6 +82,9 @@ NEB-1111 OlderNodes
 NEB-1112 TopicNotWritable again
   what: The topic accepts no records from producers, because it is a mirror or is being restored. Clients get NOT_ENOUGH_REPLICAS.
   do: Wait until the restore has finished, or promote the mirror with `nebula mirror promote`.
+NEB-1113 TopicProtected kafka 73
+  what: The topic is protected from deletion, or an Apache Kafka broker has delete.topic.enable=false.
+  do: If all its records are to be deleted, remove the protection first with `nebula topic alter TOPIC --unset nebula.deletion.protection`.
 NEB-1120 MirrorRefused
   what: A mirror cannot be created, promoted or kept up to date.
   do: Read the reason in the message. `nebula mirror status NAME` shows the state of each topic.

@@ -13,6 +13,7 @@ from nebula.ports import Ports
 from nebula.testing.consumed import wait_until_consumed
 from nebula.testing.faults.kinds import OWN_CLIENT, RequestFault
 from nebula.testing.faults.named import NamedFaults
+from nebula.testing.faults.runs import delete_test_topic
 
 NOT_POSSIBLE = (
     "{} needs a broker in the test's process, and this one is external. Unset NEBULA_TEST_BROKERS, or skip the test"
@@ -81,7 +82,7 @@ class ExternalBroker(NamedFaults):
         if self._clean_up and self._was_empty:
             with NebulaClient(self.bootstrap) as client:
                 for topic in _user_topics(client):
-                    client.delete_topic(topic)
+                    delete_test_topic(client, topic)
                 for group in client.groups():
                     client.delete_group(group.name)
 

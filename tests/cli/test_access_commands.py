@@ -1,10 +1,13 @@
 """The changes and verdicts of `nebula acl`, `user`, `quota` and `token`."""
 
+from unittest import mock
+
 from nebula.broker.trust.token import JoinToken
 from nebula.cli import tokens, users
 from nebula.client import Acl, AclFilter, Quota, User
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.records.schedules import schedule_topic
+from nebula.text_files import is_public
 from tests.cli.fake_cluster import FakeClusterCase, configs, in_turn, schedules
 
 TIER = "quick"
@@ -131,6 +134,29 @@ class UserTests(FakeClusterCase):
         password = self.expect(0, "user add bob --generate", changes=None).out.strip()
         self.assertEqual(self.client.changes, [("set_password", "bob", password)])
         self.assertEqual((len(password), len(restricted)), (32, 1))
+
+    def test_add_if_not_exists(self):
+        """If this failed, a second run would fail, replace a password, or pass with an emptied password file."""
+        self.expect(0, f"user add bob --if-not-exists {self.password}", changes=[("set_password", "bob", "sesame")])
+        self.expect(0, f"user add alice --if-not-exists {self.password}", "keeps its password")
+        self.assertEqual(self.expect(0, "user add alice --if-not-exists --generate").out, "")
+        with open(self.folder / "emptied", "w") as output, mock.patch("sys.stdout", output):
+            self.assertTrue(users._is_output_an_empty_file())
+        self.patch(users, "_is_output_an_empty_file", lambda: True)
+        self.expect(1, "user add alice --if-not-exists --generate", "--generate-file")
+
+    def test_a_generated_file_is_never_overwritten(self):
+        """If this failed, a second or an interrupted run would lose the password that the user has."""
+        path = self.folder / "bob"
+        self.responses["set_password"] = TimedOut()
+        self.expect(3, f"user add bob --generate-file {path}", changes=None)
+        password = path.read_text().strip()
+        self.responses["set_password"] = None
+        changes = [("set_password", "bob", password)]
+        self.expect(0, f"user add bob --generate-file {path}", without=[password], changes=changes)
+        self.expect(0, f"user add alice --generate-file {path} --if-not-exists")
+        self.assertEqual((path.read_text().strip(), len(password), is_public(str(path))), (password, 32, False))
+        self.expect(2, f"user add bob --generate-file {path} --generate")
 
     def test_unclear_passwords(self):
         """If this failed, a user would get an empty or unintended password."""

@@ -4,7 +4,7 @@ import json
 
 from nebula.client import GroupRow, Moving, Resent, TopicPartition
 from nebula.client.core.groups import GROUP_TOPICS
-from nebula.errors.client import GroupNotEmpty, NotAuthorised, TimedOut
+from nebula.errors.client import GroupNotEmpty, InvalidPartitions, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.cli.fake_cluster import FakeClusterCase, configs, in_turn, partition, schedules
 
@@ -27,7 +27,28 @@ class TopicCase(FakeClusterCase):
         self.reports["tier/topics/orders"] = {"partitions": rows}
 
 
+class RepetitionTests(TopicCase):
+    def test_create_if_not_exists(self):
+        """If this failed, a script could not run twice, or would take any refusal for an existing topic."""
+        self.responses["create_topic"] = TopicExists()
+        self.expect(1, "topic create orders", changes=None)
+        self.expect(0, "topic create orders -p 6 --if-not-exists", "not changed: 2 partitions", changes=None)
+        self.responses["create_topic"] = NotAuthorised()
+        self.expect(1, "topic create orders --if-not-exists", changes=None)
+
+    def test_alter_to_the_present_partition_count(self):
+        """If this failed, a script could not run twice, or a refused count would be reported as set."""
+        self.responses["add_partitions"] = InvalidPartitions()
+        self.expect(0, "topic alter orders -p 2", "already has 2 partitions", without=["changed"], changes=None)
+        self.expect(1, "topic alter orders -p 1", changes=None)
+
+
 class DeletionTests(TopicCase):
+    def test_the_dry_run_names_the_protection(self):
+        """If this failed, a dry run would announce a deletion that the cluster refuses."""
+        self.configs["orders"] = {"nebula.deletion.protection": "true"}
+        self.expect(1, "topic delete orders", "NEB-1113", "--unset nebula.deletion.protection", without=["would"])
+
     def test_delete_needs_yes(self):
         """If this failed, a dry run would delete a topic, or a deletion would only be claimed."""
         self.expect(0, "topic delete orders", "would delete orders: 2 partitions, 25 records;", without=["bucket"])

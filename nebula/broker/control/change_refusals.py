@@ -33,6 +33,12 @@ class UnknownTopic(ClusterChangeRefused):
     code = "NEB-1107"
 
 
+class DeletionRefused(ClusterChangeRefused):
+    """The topic is protected from deletion."""
+
+    code = "NEB-1113"
+
+
 class PartitionCountRefused(ClusterChangeRefused):
     """A number of partitions that no topic, or not this one, can have."""
 
@@ -101,6 +107,7 @@ KINDS: dict[str, type[NebulaError]] = {
     "TooManyRules": ClusterChangeRefused,
     "TooManyTokens": TooManyTokens,
     "TopicExists": TopicNameTaken,
+    "DeletionRefused": DeletionRefused,
     "UnknownBroker": ConfigRefused,
     "UnknownMirror": ClusterChangeRefused,
     "UnknownNode": UnknownNode,

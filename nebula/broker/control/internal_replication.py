@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from itertools import islice
+from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
 from twisted.logger import Logger
@@ -55,7 +56,7 @@ class InternalReplication(NodeService):
     def __init__(self, view: ClusterView) -> None:
         self._view = view
         self._ticks = 0
-        self._submitted: Deferred[object] | None = None
+        self._submitted: Deferred[Any] | None = None
 
     def tick(self) -> None:
         view = self._view

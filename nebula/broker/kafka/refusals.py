@@ -67,6 +67,7 @@ CODES: dict[type[BaseException], int] = {
     # Changes of the cluster.
     change_refusals.ClusterChangeRefused: errors.INVALID_REQUEST,
     change_refusals.TopicNameTaken: errors.TOPIC_ALREADY_EXISTS,
+    change_refusals.DeletionRefused: errors.TOPIC_DELETION_DISABLED,
     change_refusals.UnknownTopic: errors.UNKNOWN_TOPIC_OR_PARTITION,
     change_refusals.PartitionCountRefused: errors.INVALID_PARTITIONS,
     change_refusals.TooManyPartitions: errors.POLICY_VIOLATION,
@@ -84,6 +85,7 @@ NEWER = {
     ("Produce", errors.KAFKA_STORAGE_ERROR): (4, errors.NOT_LEADER_OR_FOLLOWER),
     ("Fetch", errors.KAFKA_STORAGE_ERROR): (6, errors.NOT_LEADER_OR_FOLLOWER),
     ("ListOffsets", errors.OFFSET_NOT_AVAILABLE): (5, errors.LEADER_NOT_AVAILABLE),
+    ("DeleteTopics", errors.TOPIC_DELETION_DISABLED): (3, errors.INVALID_REQUEST),
     ("TxnOffsetCommit", errors.TRANSACTION_ABORTABLE): (4, errors.INVALID_TXN_STATE),
 }
 """Error codes that an API gained in a later version, with that version and the substitute for older ones. Clients treat

@@ -13,7 +13,8 @@ from itertools import combinations, islice
 from textwrap import shorten
 from typing import TYPE_CHECKING, Any, ClassVar, Protocol
 
-from nebula.errors import ClientError
+from nebula.cluster.configs import DELETION_PROTECTION
+from nebula.errors import ClientError, TopicProtected
 from nebula.testing.faults.kinds import OWN_CLIENT, FaultEvent, FaultNotInjected, RequestFault
 from nebula.testing.faults.search import PIPELINE_STALL_S, FaultDraw, FaultSelection
 from nebula.testing.faults.traffic import Effect, RunTraffic
@@ -127,7 +128,7 @@ class FaultRun:
             )
             with broker.client(client_id=OWN_CLIENT) as client:
                 for topic in topics:
-                    client.delete_topic(topic)
+                    delete_test_topic(client, topic)
                 for group in groups:
                     with suppress(ClientError):  # it has members, or has ended with its topics
                         client.delete_group(group)
@@ -238,3 +239,12 @@ class FaultSearch:
 
 def _described(run: FaultRun) -> str:
     return f"{shorten(run.failure, 120)} after {calls_of([event.fault for event in run.injected]) or 'no fault'}"
+
+
+def delete_test_topic(client: NebulaClient, name: str) -> None:
+    """Delete a topic that a test has created, even if the application under test has protected it."""
+    try:
+        client.delete_topic(name)
+    except TopicProtected:
+        client.alter_topic_configs(name, {DELETION_PROTECTION: None})
+        client.delete_topic(name)

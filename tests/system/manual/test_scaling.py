@@ -105,6 +105,7 @@ class NodeTests(RunbookCase):
         self.assert_doctor(HEALTHY)
         self.publish()
         first.kill("n1")
+        self.bootstrap = self.terminal.moved("127.0.0.1:7002")
         self.assert_records(2)
         with self.client() as client:
             self.assertEqual([*client.group_offsets("billing").values()], [RECORDS] * PARTITIONS)

@@ -7,7 +7,8 @@ from nebula.broker.kafka.apis import topics
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.access.quotas import MUTATIONS, AlterQuotas
-from nebula.cluster.commands import CreateTopic, DeleteTopic
+from nebula.cluster.commands import CreateTopic, DeleteTopic, EditConfigs
+from nebula.cluster.configs import DELETION_PROTECTION
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES
@@ -100,6 +101,21 @@ class TopicTests(ApiTestCase):
             ((3, "t", [[1]]), errors.NONE),
         ):
             self.assert_errors(self.grow(*arguments, validate_only=True), code)
+
+    def test_a_protected_topic_and_its_schedules_stay(self):
+        """If this failed, some request would delete a protected topic or its pending schedules."""
+        both = [SCHEDULES_OF + "t", "t"]
+        self.node.create(both[0], cleanup_policy="compact")
+        for protected in both:
+            self.node.submit(EditConfigs("topic", protected, ((DELETION_PROTECTION, "set", "true"),)))
+            for name in both:
+                self.assert_errors(self.delete(name), errors.TOPIC_DELETION_DISABLED)
+            by_id = self.ask("DeleteTopics", topics=[{"topic_id": self.topic_id()}])
+            self.assert_errors(by_id, errors.TOPIC_DELETION_DISABLED)
+            self.assertEqual(self.names(), both)
+            self.node.submit(EditConfigs("topic", protected, ((DELETION_PROTECTION, "set", "false"),)))
+        self.assert_ok(self.delete("t"))
+        self.assertEqual(self.names(), [])
 
     def test_a_topic_is_deleted_with_its_schedules(self):
         """If this failed, a deletion would leave scheduled records behind, or take another topic."""

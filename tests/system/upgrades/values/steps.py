@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, Level
+from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, Level
 from tests.support import ROOT
 from tests.system.manual.manual import blocks, commands
 from tests.system.upgrades.releases import Release
@@ -289,6 +289,10 @@ nebula topic resend orders --to json-keys
 nebula tier grace
 nebula tier purge
 """, since=SEVENTH),
+    *lines("""
+nebula topic create orders --if-not-exists
+nebula members balance --replicas 1
+""", since=EIGHTH),
     Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
     Step(f"printf %s {shlex.quote(JSON_LINES)} | nebula topic produce json-keys -J", older=" --normalize-json"),
     send("POST", "/topics/posted-keys/records?header=by=curl", JSON_LINES, "application/x-ndjson",
