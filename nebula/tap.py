@@ -206,12 +206,12 @@ def makeService(options: Options) -> IService:
     stop_on_signals(reactor)
     node = NebulaNode(options.settings, reactor)
     try:
-        attach_all(node, reactor)
+        add_standalone_services(node, reactor)
         _watch_event_loop(node, reactor)
         had_secret = bool(secret_path(node.settings) or node.settings.join)
         node.begin()
         if node.trust is not None and not had_secret:
-            node.attached.append(FirstStart(node))
+            FirstStart(node).setServiceParent(node)
     except StartRefused as refused:
         print(f"nebula: {refused}", file=sys.stderr)
         if isinstance(refused, AddressUnavailable) and Supervisor.is_there(os.environ):
@@ -228,7 +228,7 @@ def _watch_event_loop(node: Any, reactor: Any) -> None:
         has_peers = len(node.view.state.nodes) > 1  # otherwise the clients have nowhere else to go
         return node.server.shut_down_sockets() if has_peers else 0
 
-    node.attached.append(BlockedLoopWatch(reactor.callFromThread, disconnect_clients))
+    BlockedLoopWatch(reactor.callFromThread, disconnect_clients).setServiceParent(node)
 
 
 def _machine(options: Options, reactor: Any) -> IService:
@@ -241,33 +241,34 @@ def _machine(options: Options, reactor: Any) -> IService:
     return machine
 
 
-def attach_all(node: Any, reactor: Any) -> None:
-    """Attach the services of a standalone node: the HTTP server, and notifications to its supervisor.
+def add_standalone_services(node: Any, reactor: Any) -> None:
+    """Add the services of a standalone node: the HTTP server, and notifications to its supervisor.
 
     :raises StartRefused: a setting is not valid.
     """
     from nebula.broker.process.supervisor import Supervisor
     from nebula.supervisor.entry import is_supervised
 
-    node.attached.append(node.stall_profiler)
+    node.stall_profiler.setServiceParent(node)
     node.breaker = os.environ.get("NEBULA_CHAOS", "")
     if node.breaker:
         from nebula.broker.http.console.injected_faults import InjectedFaults
 
-        node.attached.append(InjectedFaults(node))
+        InjectedFaults(node).setServiceParent(node)
     if (server := http_server(node, reactor)) is not None:
-        node.attached.append(server)
+        server.setServiceParent(node)
     if is_supervised():
         from nebula.supervisor.notices import CaughtUpNotice, WorkerNotices
 
         notices = WorkerNotices(reactor, node.observer.alive)
-        node.attached += [notices, CaughtUpNotice(notices.notify, lambda: node.health.ready(), reactor)]
+        notices.setServiceParent(node)
+        CaughtUpNotice(notices.notify, lambda: node.health.ready(), reactor).setServiceParent(node)
     elif Supervisor.is_there(os.environ):
-        node.attached.append(Supervisor(os.environ, reactor, node.observer.alive))
+        Supervisor(os.environ, reactor, node.observer.alive).setServiceParent(node)
 
 
 def http_server(node: Any, reactor: Any) -> Any:
-    """A node's `HttpServer`, which has not begun; None if it is to have none.
+    """Create the `HttpServer` to add to a node; None if it is to have none.
 
     :raises StartRefused: a setting is not valid.
     """

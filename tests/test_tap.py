@@ -98,11 +98,16 @@ class ServiceTests(TapCase):
     def start(self, text=""):
         options = self.options(f"--listen-http off {text}")
         self.process.reset_mock()
-        self.node.settings, self.node.attached = options.settings, []
+        self.node.settings = options.settings
+        self.node.addService.reset_mock()
         return tap.makeService(options)
 
+    def children(self):
+        return [call.args[0] for call in self.node.addService.call_args_list]
+
     def attached(self, text=""):
-        return [type(each) for each in self.start(text).attached if not isinstance(each, mock.Mock)]
+        self.start(text)
+        return [type(each) for each in self.children()]
 
     def test_the_exit_status_is_that_of_the_service(self):
         """If this failed, a node whose disk has failed would look like one that was stopped."""
@@ -156,7 +161,7 @@ class ServiceTests(TapCase):
         self.assertEqual(self.attached(), [notices.WorkerNotices, notices.CaughtUpNotice])
         for missing in (["it lags"], []):
             self.node.health.ready.return_value = succeed(missing)
-            self.node.attached[-2].ready()
+            self.children()[-1].ready()
             self.assertEqual(self.process.write.called, not missing)
 
     def test_the_http_server_gets_the_security_of_its_node(self):
@@ -165,7 +170,8 @@ class ServiceTests(TapCase):
         self.patch(listeners, "http_listener", lambda _settings, _reactor: listener)
         for console, trust in (("off", None), ("read", "a CA")):
             self.node.listeners.trust = listener.tls = trust
-            self.assertIn(http.return_value, self.start(f"--console {console}").attached)
+            self.start(f"--console {console}")
+            http.return_value.setServiceParent.assert_called_with(self.node)
             (_observer, listen, *_rest), given = http.call_args
             listen("factory")
             self.assertEqual((given["has_tls"](), given["console"] is None), (bool(trust), console == "off"))

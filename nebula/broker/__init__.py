@@ -6,12 +6,12 @@ they receive messages and the time, and return actions, which the broker perform
 The layers
 ==========
 
-`node.py` starts the layers and stops them in order. A layer imports only the layers below it, and only the first three
+`node.py` is the tree of services. A layer imports only the layers below it, and only the first two
 know the node. Import contracts in `pyproject.toml` check that.
 
-    node            start, timers and stop
-    node_services   creates the features: mirrors, schedules, tiers, the registry, the HTTP API and the console
-    node_core       creates the parts that every node has
+    node            the children of a node, their start and their stop
+    features        creates the features: mirrors, schedules, tiers, the registry, the HTTP API and the console
+    components      the services that every node has
     start_checks    the checks of the settings, without a node
     http            the console, the REST API and the schema registry
     cluster_secret  joining, and rotating the secret
@@ -28,8 +28,8 @@ know the node. Import contracts in `pyproject.toml` check that.
     replicas        appends, replication and commits
     disk            files and group commit
     calls           declares calls between nodes
-    services        the interface of a feature, and of its administrative operations
     trust           the cluster secret, certificates and TLS between nodes
+    services        the life cycle of a node's children, and their administrative operations
     process         the event loop, threads, counters, logging
 
 Each layer's `__init__.py` says what its modules do, and where to begin.

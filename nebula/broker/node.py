@@ -1,72 +1,385 @@
-"""NebulaNode: starts a node, runs its timers, and stops it in order.
+"""NebulaNode: a tree of Twisted services, and the order in which they stop.
 
-`node_core.py` creates the parts that every node has, and `node_services.py` lists the features on top of them.
-
-Start: lock the directory → identity → listeners → replicas → membership → clients' calls → gossip → services; then
-links to the other nodes → a cluster, or the one it knows. Stop: accept nothing → hand leadership over → leave gossip →
-clients → links → disk.
+`_create_services` lists the children in the order of their start, and `_stop` has the steps of a stop.
+`services/service.py` defines the life cycle of a child, `components` has the children of every node, and
+`features.py` creates the others.
 """
 
 from __future__ import annotations
 
-from contextlib import ExitStack
-from typing import Any
+from collections.abc import Callable, Collection, Iterable
+from contextlib import ExitStack, suppress
+from functools import partial
+from typing import Any, TypeVar
 
-from twisted.internet.defer import Deferred
+from twisted.application.service import IService, MultiService, Service
+from twisted.internet.defer import Deferred, DeferredList, DeferredLock, maybeDeferred
+from twisted.logger import Logger
 
 from nebula.addresses import text_of
+from nebula.broker import features
+from nebula.broker.cluster_secret.node_security import secure_start
+from nebula.broker.components.clients import ClientService
+from nebula.broker.components.environment import NodeEnvironment
+from nebula.broker.components.gossip import GossipService
+from nebula.broker.components.housekeeping import HousekeepingService
+from nebula.broker.components.monitoring import MonitoringService
+from nebula.broker.components.raft import RaftService
+from nebula.broker.components.replicas import ReplicaService
+from nebula.broker.components.reports import ReportService
+from nebula.broker.components.storage import StorageService
+from nebula.broker.components.upkeep import UpkeepService
+from nebula.broker.control.cluster_formation import build_hello
+from nebula.broker.control.identity import Identity
+from nebula.broker.control.membership import ClusterMembership, configured_members
 from nebula.broker.disk.data_directory import refuse_start_on_disk_error
 from nebula.broker.disk.system import SYSTEM, System
-from nebula.broker.kafka.connection_limits import close_connections
-from nebula.broker.node_services import NodeServices
-from nebula.broker.process.attached import Attached
+from nebula.broker.fitness.service import NodeFitness
+from nebula.broker.kafka.auth.passwords import read_password
+from nebula.broker.monitoring.clocks import ClusterClock
+from nebula.broker.monitoring.observer import Observer
+from nebula.broker.network.duplicate_names import DuplicateNames
+from nebula.broker.network.foreign_peers import ForeignPeers
+from nebula.broker.network.listeners import Listeners
+from nebula.broker.network.peers import Peers
 from nebula.broker.process.signals import stop_reactor
+from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.services.service import NodeService
 from nebula.broker.settings import NodeSettings
+from nebula.broker.start_checks import tier_bucket
 from nebula.model import NebulaError, StartRefused
 from nebula.ports import Ports
 
+S = TypeVar("S", bound=NodeService)
 
-class NebulaNode(NodeServices):
-    """A node, as a MultiService. `publish(topic, key, value)` works in process and fires on commit."""
+
+class _TreeBuilder:
+    """Adds a node's own children, before those that were added from outside. `undo` stops and removes them."""
+
+    def __init__(self, node: MultiService, undo: ExitStack) -> None:
+        self._node, self.undo = node, undo
+        self._count = 0
+        self._unopened: list[NodeService] = []
+
+    def add(self, name: str, service: S) -> S:
+        self.undo.callback(service.stopService)
+        service.setName(name)
+        service.setServiceParent(self._node)
+        self.undo.callback(service.disownServiceParent)
+        self._node.services.insert(self._count, self._node.services.pop())
+        self._count += 1
+        self._unopened.append(service)
+        return service
+
+    def open_ports(self) -> None:
+        """Let the children that were added since the last call open their ports."""
+        while self._unopened:
+            self._unopened.pop(0).privilegedStartService()
+
+
+class NebulaNode(MultiService):
+    """A node, as a MultiService. `publish(topic, key, value)` works in process and fires on commit.
+
+    An application may add services with `setServiceParent`. They start after the node's own, and they stop first,
+    while the node still serves.
+    """
+
+    log = Logger()
+    left_out: Collection[str] = ()
+    """The names of the features to run without, which shows that the other services need none of them."""
+
+    # The features that other parts look up. Each raises `features.FeatureLeftOut` if the node runs without it.
+    security = features.FeatureLookup(features.security)
+    maintenance = features.FeatureLookup(features.maintenance)
+    mirrors = features.FeatureLookup(features.mirrors)
+    schedules = features.FeatureLookup(features.schedules)
+    tiers = features.FeatureLookup(features.tiers)
+    last_backup = features.FeatureLookup(features.last_backup)
+    registry = features.FeatureLookup(features.registry)
+    rest = features.FeatureLookup(features.rest)
+    console = features.FeatureLookup(features.console)
 
     def __init__(self, settings: NodeSettings, reactor: Any, system: System = SYSTEM) -> None:
         """`system` is the one that the node's process runs on, or a simulated one."""
-        super().__init__(settings, reactor, system)
+        super().__init__()
+        self.settings, self.reactor, self.system, self.rng = settings, reactor, system, system.rng
+        self.clock = ClusterClock(settings.node, reactor, system.monotonic, system.time)
+        self.wall_ms = self.clock.wall_ms
+        self.env = NodeEnvironment(settings, reactor, system, self.clock)
         self.ready: Deferred[NebulaNode] = Deferred()
         """Fires once this node is registered in the cluster's state and a controller leads."""
-        self._begun = False
-        self.attached: list[Attached] = []
-        """Services that start and stop in order with the node: HTTP, and notifications to the supervisor."""
+        self.exit_code = 0
+        self.breaker = ""
+        """The path of the Unix socket for fault injection, which may have no listener.
+        Empty except in development clusters."""
+        self.stall_profiler = StallProfiler(lambda call: reactor.callFromThread(call), self.clock.seconds)
+        self.observer = Observer(
+            settings.node,
+            lambda name: self.peers.silence(name),
+            lambda: self.health,
+            lambda: [each.samples for each in self._node_services()],
+        )
+        self._begun = self._stopped = False
+        self._stopping = DeferredLock()
 
     def publish(self, topic: str, key: str | bytes | None, value: str | bytes | None) -> Deferred[dict[str, int]]:
         """Append one record wherever its partition is led; fires with ``{"partition", "offset"}`` on commit."""
         return self.publisher.publish(topic, key, value)
 
+    # ── the children ────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _create_services(self, tree: _TreeBuilder) -> None:
+        """Create the children in the order of their start."""
+        s = self.settings
+        self.listeners = Listeners(s, self.reactor)
+        admin_password = read_password(s.admin_password_file) if s.admin_password_file else ""
+        self.tier_bucket = tier_bucket(s, self.system)
+
+        self._storage = tree.add("storage", self._create_storage())
+        self.data, self.disk, self.space = self._storage.data, self._storage.data.disk, self._storage.data.space
+        self.identity = Identity.load(self.disk, s.data_dir, s.node, self.rng, self.space)
+        self.trust, derived_password = secure_start(s, self.identity, self.listeners)
+        self.peers = self._create_peer_links()
+        self.calls = self.peers.peer_calls
+
+        self._replication = tree.add("replicas", self._create_replicas())
+        self.host, self.repairs = self._replication.host, self._replication.repairs
+        self.replicas, self.drain = self.host.replicas, self.host.drain
+        self.fast_path_status = self._replication.fast_path_status
+        tree.undo.callback(self.host.ballots.close)
+
+        tree.add("raft", self._create_raft())
+        self._housekeeping = tree.add("housekeeping", self._create_housekeeping())
+        self.membership = tree.add("membership", self._create_membership())
+        self.view = self.membership.view
+        self.fitness = tree.add("fitness", self._create_fitness())
+
+        self._clients = tree.add("clients", self._create_clients(admin_password or derived_password))
+        self.broker, self.http_users = self._clients.broker, self._clients.http_users
+        self.server, self.coordinators, self.publisher = self.broker.server, self.broker.groups, self.broker.publisher
+
+        self.upkeep = tree.add("upkeep", self._create_upkeep()).upkeep
+
+        tree.open_ports()  # all settings are checked by now, and gossip and the reports announce these ports
+        self.gossip = tree.add("gossip", self._create_gossip()).protocol
+        self._monitoring = tree.add("monitoring", self._create_monitoring())
+        self.health, self.health_checks = self._monitoring.health, self._monitoring.health_checks
+        self.reports = tree.add("reports", self._create_reports())
+
+        for create in features.FEATURES:
+            if create.__name__ not in self.left_out:
+                with suppress(features.FeatureLeftOut):
+                    tree.add(create.__name__, create(self))
+
+    def _create_storage(self) -> StorageService:
+        def resume() -> None:
+            self.replicas.resume()
+            self.membership.assignment.resume()
+
+        return StorageService(self.env, on_disk_error=self._disk_failed, on_free_space=resume)
+
+    def _create_peer_links(self) -> Peers:
+        s = self.settings
+        self.foreign_peers = ForeignPeers(
+            s.node, s.peers, lambda: self.membership.known_members(), s.data_dir, self.reactor, self._stop_refused
+        )
+        hello = partial(
+            build_hello,
+            self.identity,
+            configured_members(s),
+            self.listeners,
+            self.trust,
+            self.space,
+            lambda: self.replicas.opening,
+            self.tier_bucket.url if self.tier_bucket is not None else "",
+        )
+        return Peers(
+            self.reactor,
+            hello,
+            s.node,
+            self.foreign_peers.met,
+            self.trust,
+            DuplicateNames(s.node, s.data_dir, self.reactor, self._stop_refused).heard,
+            self.clock.seconds,
+            is_member=lambda name: name in s.peers or name in self.view.state.nodes,
+            on_met=lambda hello: self.membership.met(hello),
+            on_dead=lambda name: self.host.died(name),
+            invited=lambda token: self.security.invited(token),
+        )
+
+    def _create_replicas(self) -> ReplicaService:
+        return ReplicaService(
+            self.env,
+            self.identity.me,
+            self.data,
+            self.peers,
+            after_tick=lambda: self.broker.tick(),
+            reopen=lambda group: self.membership.assignment.open_again(group),
+            on_disk_error=self._stop_after_disk_error,
+            on_replica_error=self._replica_failed,
+        )
+
+    def _create_raft(self) -> RaftService:
+        return RaftService(
+            self.listeners,
+            self.peers,
+            self.foreign_peers,
+            self.replicas,
+            seeds=self.settings.peers,
+            state=lambda: self.view.state,
+            on_refused=self._stop_refused,
+        )
+
+    def _create_housekeeping(self) -> HousekeepingService:
+        return HousekeepingService(self.clock, self._node_services, lambda: self.membership.pause)
+
+    def _create_membership(self) -> ClusterMembership:
+        return ClusterMembership(
+            self.identity,
+            self.host,
+            self.peers,
+            self.listeners,
+            self.settings,
+            self.clock,
+            self.rng,
+            joined=lambda cluster: self.gossip.cluster.set_cluster(cluster),
+            caught_up=self._caught_up,
+            look_within=self._housekeeping.tick_within,
+            is_expected=lambda: self.trust is not None and self.trust.was_dialled,
+            may_take_over=lambda replica, voter: self.fitness.handover.may_take_over(replica, voter),
+        )
+
+    def _create_fitness(self) -> NodeFitness:
+        return NodeFitness(
+            self.view,
+            self.host,
+            self.peers,
+            self.data,
+            self.repairs,
+            self.clock,
+            listeners=self.listeners,
+            refuse_clients=lambda why: self.server.refuse_clients(why),
+            on_cut=self.membership.announcements.announce_all,
+            election_timeout=self.settings.election_timeout,
+        )
+
+    def _create_clients(self, admin_password: str) -> ClientService:
+        return ClientService(
+            self.env,
+            self.identity,
+            self.listeners,
+            self.trust,
+            self.view,
+            self.replicas,
+            self.peers,
+            admin_password=admin_password,
+            why_no_controller=lambda: self._monitoring.why_no_controller(),
+            on_rebalance=self.observer.rebalanced,
+            on_refused=self._stop_refused,
+        )
+
+    def _create_upkeep(self) -> UpkeepService:
+        return UpkeepService(self.env, self.host, self.view, self.peers, self.broker)
+
+    def _create_gossip(self) -> GossipService:
+        return GossipService(
+            self.env, self.identity, self.listeners, self.trust, self.peers, self.host, on_change=self.observer.gossiped
+        )
+
+    def _create_monitoring(self) -> MonitoringService:
+        return MonitoringService(
+            self.env,
+            identity=self.identity,
+            listeners=self.listeners,
+            data=self.data,
+            replicas=self.replicas,
+            peers=self.peers,
+            foreign_peers=self.foreign_peers,
+            membership=self.membership,
+            fitness=self.fitness,
+            broker=self.broker,
+            observer=self.observer,
+            stall_profiler=self.stall_profiler,
+            problem_sources=lambda: [each.problems for each in self._node_services()],
+        )
+
+    def _create_reports(self) -> ReportService:
+        return ReportService(
+            self.env,
+            listeners=self.listeners,
+            data=self.data,
+            replication=self._replication,
+            peers=self.peers,
+            view=self.view,
+            fitness=self.fitness,
+            broker=self.broker,
+            gossip=self.gossip,
+            monitoring=self._monitoring,
+            observer=self.observer,
+        )
+
+    def _node_services(self) -> list[NodeService]:
+        """The children that have the node's hooks."""
+        return [each for each in self.services if isinstance(each, NodeService)]
+
+    def _application_services(self) -> list[IService]:
+        """The children that have only Twisted's life cycle."""
+        return [each for each in self.services if not isinstance(each, NodeService)]
+
+    def addService(self, service: IService) -> None:
+        """Add a child. If the node has begun, a `NodeService` gets the calls that it has missed.
+
+        :raises StartRefused: the service cannot open its ports. It is then no child.
+        """
+        if not (self._begun and isinstance(service, NodeService)):
+            return super().addService(service)
+        with ExitStack() as undo:
+            if service.name not in self.namedServices:  # Twisted refuses a duplicate name before it adds the service
+                undo.callback(service.disownServiceParent)
+            super().addService(service)  # it starts the service if the node runs
+            if not self.running:
+                service.privilegedStartService()
+            undo.pop_all()
+        self._register(service)
+        if self.running and self.ready.called:
+            service.ready()
+
+    def _register(self, service: NodeService) -> None:
+        service.serve_peers()
+        self.broker.operations.add(service.operations())
+
     # ── start ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def begin(self) -> None:
-        """Everything that may be refused, before the service starts.
+        """Create the children, lock the data directory and open the ports. `startService` does it if necessary.
 
-        :raises StartRefused: with cause and way out; nothing was changed.
+        :raises StartRefused: with cause and remedy; no port or lock is held.
         """
-        self._begun = True
         with refuse_start_on_disk_error(self.settings.data_dir), ExitStack() as undo:
-            self._create_core(undo)
-            self._create_services()
-            for each in self.attached:
-                each.begin()
+            added, tree = self._node_services(), _TreeBuilder(self, undo)
+            self._create_services(tree)
+            tree.open_ports()
+            for service in added:
+                undo.callback(service.stopService)
+                service.privilegedStartService()
+            for service in self._node_services():
+                self._register(service)
             undo.pop_all()
+        self._begun = True
+
+    def privilegedStartService(self) -> None:
+        """Call the application's services only. The node's own wait for `begin`,
+        so that its files belong to the user to which twistd changes."""
+        for service in self._application_services():
+            service.privilegedStartService()
 
     def startService(self) -> None:
         if not self._begun:
             self.begin()
-        self.data.sign()
-        super().startService()
         at = [self.listeners.gossip, self.listeners.raft_address, *(self.listeners.client_addresses or ())[:1]]
         gossip, raft, clients = map(text_of, [*at, ("no address", 0)][:3])
-        pages = self.settings.listen_http or f"127.0.0.1:{Ports.of(self.settings.port).http}"
         self.log.info(
             "{node} is starting: gossip on {gossip}, Raft on {raft}, clients on {clients}, console on {pages}; "
             "the fast path is {status}",
@@ -74,19 +387,10 @@ class NebulaNode(NodeServices):
             gossip=gossip,
             raft=raft,
             clients=clients,
-            pages=pages,
+            pages=self.settings.listen_http or f"127.0.0.1:{Ports.of(self.settings.port).http}",
             status=self.fast_path_status,
         )
-        for name, (host, port) in self.settings.peers.items():
-            self.peers.know(name, host, Ports.of(port).raft)
-        self.membership.begin()
-        self._ticks.start()
-        self._housekeeping_timer.start()
-        self.fitness.start()
-        self._beats.start()
-        self._notes.start()
-        for feature in self.features:
-            feature.start()
+        super().startService()
 
     def _caught_up(self) -> None:
         """Start serving clients, now that all commands committed before this start are applied."""
@@ -94,47 +398,55 @@ class NebulaNode(NodeServices):
         self.log.info("{node} is ready: clients on {at}", node=self.identity.node, at=at)
         self.observer.events.emit("node", "ready")
         self.health_checks.tick()
-        if self._admin_password or self._first_password:
-            self.broker.authenticator.make_first(self._admin_password or self._first_password)
+        self._clients.create_admin()
         self.membership.become_current()
-        for feature in self.features:
-            feature.ready()
-        for each in self.attached:
-            each.ready()
+        for service in self._node_services():
+            service.ready()
         self.ready.callback(self)
-
-    # ── timers ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def _tick(self, late: float) -> None:
-        self.stalls.observe(late, self.clock.seconds())
-        self.host.tick(late)
-        self.broker.tick()
-
-    def _housekeeping(self, _late: float) -> None:
-        self.disk.descriptors.fill_reserve()
-        if self.space.tick():
-            self.replicas.resume()
-            self.membership.assignment.resume()
-        self.drain.journal.expect_logs(len(self.replicas.groups))
-        self.drain.tick()
-        self.broker.expire()
-        self.membership.tick()
-        for name, node in self.view.state.nodes.items():
-            self.peers.introduce(name, *node.raft_address)
-        self.peers.greet_again()
-        if self.view.caught_up:
-            self.replicas.checkpoint()
-        self.health_checks.tick()
-        self.health.tick()
-        self.upkeep.tick(self.view.caught_up)
-        for feature in self.features:
-            feature.tick()
 
     # ── stop ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def stopService(self) -> Deferred[None]:
+        """Stop the node. Fires when all children have stopped, and the data directory is released."""
+        was_running = bool(self.running)
+        Service.stopService(self)  # MultiService would stop all children at once
+        return self._stopping.run(self._stop, was_running)
+
+    async def _stop(self, was_running: bool) -> None:
+        if self._stopped or not self._begun:
+            return
+        self._stopped = True
+        # 1. The application's services finish their work, for which they may need the node.
+        if was_running:
+            await self._call_in_reverse(self._application_services(), lambda each: each.stopService())
+        # 2. The node accepts no new clients and no new work.
+        await self._call_in_reverse(self._node_services(), lambda each: each.stopping())
+        # 3. Other nodes take over its leaderships, and its clients get their last responses.
+        if not self.exit_code:
+            await self.host.hand_over(self.clock)
+            await self._clients.finish_requests()
+        # 4. All ports, links, timers and threads end, except those of storage.
+        others = [each for each in self._node_services() if each is not self._storage]
+        await self._call_in_reverse(others, lambda each: each.stopService())
+        # 5. The logs are synced and closed, and the data directory is released.
+        self._replication.close_logs(checkpoint=not self.exit_code)
+        self._storage.stopService()
+
+    def _call_in_reverse(self, services: Iterable[IService], call: Callable[[Any], Any]) -> Deferred[Any]:
+        """Call each service in one reactor turn, the last first, and wait for all.
+        A failure is logged, and does not keep the node from stopping."""
+        results = [
+            maybeDeferred(call, each).addErrback(
+                partial(self.log.failure, "the service {name} failed to stop"), name=each.name or type(each).__name__
+            )
+            for each in reversed(list(services))
+        ]
+        return DeferredList(results)
+
+    # ── failures ────────────────────────────────────────────────────────────────────────────────────────────────────
+
     def _stop_refused(self, refused: StartRefused) -> None:
-        """An endpoint that is bound later than at once, or all peers:
-        the node ends as it would have refused to start."""
+        """End the node as if its start had been refused. Peers and asynchronous endpoints refuse that late."""
         self.log.critical("{refused}", refused=refused)
         self.exit_code = refused.exit_status
         self.reactor.callLater(0, stop_reactor, self.reactor)
@@ -156,65 +468,11 @@ class NebulaNode(NodeServices):
             error=error,
         )
         self.exit_code = 5
-        self._housekeeping_timer.stop()  # the controller's replica may be gone already
-        self.fitness.stop()
-        for feature in self.features:
-            feature.disk_failed()
-        self.health.disk_failed()
-        self.server.close_all()
-        self.peers.stop()
+        for service in reversed(self._node_services()):
+            service.disk_failed()
         self.reactor.callLater(0, stop_reactor, self.reactor)
 
     def _replica_failed(self, replica: Replica, error: NebulaError) -> None:
-        """One replica is not to be trusted; without the controller's the whole node is not."""
+        """Stop the node if the controller's replica is broken. It can run without any other."""
         if replica.group == CONTROLLER:
             self._stop_after_disk_error(error)
-
-    async def _stop(self) -> None:
-        self.health.stopping()
-        self.broker.shares.keep_locks()
-        for feature in reversed(self.features):
-            await feature.stopping()
-        self.membership.stop()
-        self.fitness.stop()
-        self.observer.events.emit("node", "stopping")
-        for each in self.attached:
-            each.stopping()
-        for outcome in self.listeners.close_clients():
-            await _as_deferred(outcome)
-        if not self.exit_code:
-            await self.host.hand_over(self.clock)
-            await close_connections(self.server.connections, self.clock)
-        self._ticks.stop()
-        self._housekeeping_timer.stop()
-        self._beats.stop()
-        self._notes.stop()
-        for each in self.attached:
-            await _as_deferred(each.end())
-        gossip = self.gossip.close()
-        self.server.close_all()
-        self.drain.stop()
-        self.peers.stop()
-        for outcome in (gossip, *self.listeners.close()):
-            await _as_deferred(outcome)
-        self.repairs.stop()
-        for feature in reversed(self.features):
-            feature.stop()
-        for thread in self._threads:
-            thread.stop()
-        self.drain.sync_cached()
-        self.data.stop()
-        self.memory.stop()
-        if not self.exit_code:
-            self.replicas.close()
-            self.host.ballots.close()
-        self.data.release()
-
-    def stopService(self) -> Deferred[None]:
-        super().stopService()
-        return Deferred.fromCoroutine(self._stop())
-
-
-async def _as_deferred(outcome: Any) -> None:
-    if isinstance(outcome, Deferred):
-        await outcome

@@ -19,22 +19,18 @@ if TYPE_CHECKING:
 
 def open_pages(cluster: EmbeddedCluster, reactor: Any) -> list[str]:
     """Open the HTTP port of every node, and return their URLs. A node whose port is taken runs without."""
-    from nebula.tap import attach_all
+    from nebula.tap import add_standalone_services
 
     os.environ["NEBULA_CHAOS"] = os.path.join(cluster.directory, "chaos")  # these nodes may be broken on purpose
     for node in cluster.nodes.values():
         try:
-            attach_all(node, reactor)
-            for each in node.attached:
-                each.begin()
-                each.ready()
+            add_standalone_services(node, reactor)
         except StartRefused as refused:
-            node.attached.clear()
             click.echo(f"the console and schema registry of {node.identity.node} did not start: {refused}", err=True)
     return [
         f"http://127.0.0.1:{Ports.of(cluster.base + i).http}"
         for i, node in enumerate(cluster.nodes.values())
-        if node.attached
+        if "http" in node.namedServices
     ]
 
 

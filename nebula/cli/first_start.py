@@ -11,21 +11,20 @@ from twisted.logger import Logger
 
 from nebula.addresses import text_of
 from nebula.broker.control.securing import secret_path
+from nebula.broker.services.service import NodeService
 from nebula.broker.trust.secret import read_secrets
 from nebula.cli import contexts, login
 from nebula.ports import Ports
 
 
-class FirstStart:
-    """Attached to a node that made its secret at this start."""
+class FirstStart(NodeService):
+    """A child of a node that has generated its secret at this start."""
 
+    name = "first_start"
     log = Logger()
 
     def __init__(self, node: Any) -> None:
         self._node = node
-
-    def begin(self) -> None:
-        """Nothing is needed."""
 
     def ready(self) -> None:
         """The node serves clients: say how to reach it."""
@@ -40,12 +39,6 @@ class FirstStart:
             hint = f"To connect to it, run `nebula login {path} -b {text_of(at)}`."
         self.log.warn("{node} is secured. {hint}", node=s.node, hint=hint)
         self.log.warn("To add a node, run `nebula token create`. It prints the command to run on the new machine.")
-
-    def stopping(self) -> None:
-        """Nothing runs."""
-
-    def end(self) -> None:
-        """Nothing is to be waited for."""
 
 
 def _set_aside() -> str:

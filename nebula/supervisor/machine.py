@@ -88,7 +88,7 @@ class Machine(Service):
             for s in self._settings
         ]
         if self._systemd is not None:
-            self._systemd.begin()
+            self._systemd.privilegedStartService()
         self._reactor.callWhenRunning(self._start)
 
     def _command(self, number: int) -> list[str]:
@@ -209,7 +209,7 @@ class Machine(Service):
         for worker in reversed(self.workers):
             await worker.stop()
         if self._systemd is not None:
-            self._systemd.end()
+            self._systemd.stopService()
 
 
 MAX_LINE_BYTES = 1 << 16

@@ -15,6 +15,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.supervisor import WATCHDOG_S, Supervisor
+from nebula.broker.services.service import NodeService
 
 CAUGHT_UP = "X_NEBULA_CAUGHT_UP=1"
 """Nebula's addition to the states of sd_notify(3)."""
@@ -36,8 +37,10 @@ class WorkerNotices(Supervisor):
             os.write(NOTICES, f"{state}\n".encode())
 
 
-class CaughtUpNotice:
-    """Attached to a node that is a worker node."""
+class CaughtUpNotice(NodeService):
+    """Tells the supervisor when the replicas of a worker node have caught up."""
+
+    name = "caught_up_notice"
 
     def __init__(self, notify: Callable[[str], None], missing: Callable[[], Deferred[list[str]]], clock: Clock) -> None:
         """`missing` returns the node's unmet readiness conditions, as /readyz does."""
@@ -46,9 +49,6 @@ class CaughtUpNotice:
         self._clock = clock
         self._timer: Timer | None = None
         self._stopping = False
-
-    def begin(self) -> None:
-        """Nothing is needed."""
 
     def ready(self) -> None:
         """The node is registered: from now on its replicas catch up."""
@@ -65,6 +65,3 @@ class CaughtUpNotice:
         self._stopping = True
         if self._timer is not None and self._timer.active():
             self._timer.cancel()
-
-    def end(self) -> None:
-        """Nothing is to be waited for."""

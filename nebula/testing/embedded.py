@@ -84,8 +84,7 @@ class EmbeddedCluster:
             server = http_server(self.node, self._reactor)
             if server is None:
                 raise StartRefused("the registry needs an HTTP port, and listen_http is off")
-            server.begin()
-            self.node.attached.append(server)
+            server.setServiceParent(self.node)
             self._url = f"http://127.0.0.1:{server.port.getHost().port}"
         return self._url
 

@@ -1,13 +1,19 @@
 """A whole simulated node: what it reports, and how it stops in order or after a failure."""
 
+import re
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from unittest.mock import Mock
 
-from twisted.internet.defer import ensureDeferred
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
+import nebula
 from nebula.broker.monitoring.calls import read_wall_clock
+from nebula.broker.node import NebulaNode
+from nebula.broker.process.clock import pause
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.services.problems import health_problem
 from nebula.broker.services.service import NodeService
@@ -19,6 +25,16 @@ from tests.support.simulator.cluster.member import NEVER
 from tests.support.simulator.cluster.operator import Operator
 
 TIER = "quick"
+STARTED = ["privilegedStartService", "startService", "ready"]
+
+
+class RecordingService(NodeService):
+    """Records the names of its life cycle's calls."""
+
+    def __init__(self):
+        self.calls = []
+        for name in (*STARTED, "tick", "disk_failed", "stopping", "stopService"):
+            setattr(self, name, partial(self.calls.append, name))
 
 
 class LifecycleCase(SynchronousTestCase):
@@ -31,9 +47,8 @@ class LifecycleCase(SynchronousTestCase):
             member.away_s, member.settings = NEVER, replace(member.settings, **self.settings())
             member.start()
         self.member = cluster.members["n1"]
-        self.node, self.feature, self.attached = self.member.node, Mock(wraps=NodeService()), Mock()
-        self.node.features.append(self.feature)
-        self.node.attached.append(self.attached)
+        self.node, self.feature = self.member.node, RecordingService()
+        self.feature.setServiceParent(self.node)
         cluster.wait("all are ready", lambda: all(each.node.ready.called for each in cluster.members.values()))
 
     def settings(self):
@@ -48,7 +63,7 @@ class LifecycleCase(SynchronousTestCase):
     def wait_for_exit(self):
         """Return the exit status, and the calls that a service has received."""
         self.cluster.wait("the process ends", lambda: self.member.node is None)
-        return self.node.exit_code, [name for name, *_arguments in self.feature.method_calls if name != "tick"]
+        return self.node.exit_code, [name for name in self.feature.calls if name != "tick"]
 
 
 class SingleNodeTests(LifecycleCase):
@@ -56,10 +71,9 @@ class SingleNodeTests(LifecycleCase):
         """If this failed, a stopping node would be ready, a service would outlive it, or its supervisor would see a
         failure."""
         self.assertEqual(self.result(self.node.observer.ready()), [])
-        self.cluster.wait("services get ticks", lambda: self.feature.tick.called)
+        self.cluster.wait("services get ticks", lambda: "tick" in self.feature.calls)
         self.member.restart()
-        self.assertEqual(self.wait_for_exit(), (0, ["ready", "stopping", "stop"]))
-        self.assertEqual([name for name, *_arguments in self.attached.method_calls], ["ready", "stopping", "end"])
+        self.assertEqual(self.wait_for_exit(), (0, [*STARTED, "stopping", "stopService"]))
         self.assertEqual(self.successResultOf(self.node.observer.ready()), ["the node is stopping"])
 
     def test_a_failed_disk(self):
@@ -70,7 +84,7 @@ class SingleNodeTests(LifecycleCase):
         files, acknowledged = self.member.machine.files, []
         files.failing = files.excused = True
         self.node.publish("orders", "k", "lost").addCallbacks(acknowledged.append, lambda _failure: None)
-        self.assertEqual(self.wait_for_exit(), (5, ["ready", "disk_failed", "stopping", "stop"]))
+        self.assertEqual(self.wait_for_exit(), (5, [*STARTED, "disk_failed", "stopping", "stopService"]))
         self.assertEqual(acknowledged, [])
         self.assertIn("its disk failed", self.node.observer.alive())
 
@@ -92,7 +106,7 @@ class SingleNodeTests(LifecycleCase):
         self.member.machine.hang_syncs(100)
         self.cluster.wait("the disk hangs", self.node.fitness.findings)
         self.assertIn("hangs", self.result(client.report("ready"))["missing"][0])
-        now = self.result(self.node.reporter.account("", 0, 0, 0, 0))["now"]
+        now = self.result(self.node.reports.reporter.account("", 0, 0, 0, 0))["now"]
         self.assertEqual(
             [[each["kind"] for each in now[key]] for key in ("troubles", "minor_troubles")],
             [["fitness", "mirror"], ["file_system"]],
@@ -164,14 +178,14 @@ class SingleNodeTests(LifecycleCase):
         """If this failed, a mere suspicion would start elections."""
         self.node.host.gossip_lost = lost = Mock()
         for name, what in (("n2", "suspect"), ("n3", "dead"), ("n4", "alive")):
-            self.node._gossip_changed(name, what)
+            self.node.getServiceNamed("gossip")._member_changed(name, what)
         lost.assert_called_once_with("n3")
 
     def test_links_and_a_full_disk_reach_the_report(self):
         """If this failed, other nodes would judge a stop as safe without knowing of these faults."""
         self.node.fitness.links = Mock(cut=["n2"], overdue=["n3"], statuses={})
         self.node.space.full = True
-        now = self.successResultOf(self.node.reporter.account("", 0, 0, 0, 0))["now"]
+        now = self.successResultOf(self.node.reports.reporter.account("", 0, 0, 0, 0))["now"]
         self.assertEqual((now["cut"], now["overdue"], now["disk_full"]), (["n2"], ["n3"], True))
         self.assertTrue(self.node.peers.hello()["full"])
 
@@ -179,6 +193,79 @@ class SingleNodeTests(LifecycleCase):
         """If this failed, a node would stop dialling a member that is down for a while."""
         self.node.settings.peers["n2"] = "127.0.0.2", 1
         self.assertEqual(list(filter(self.node.peers.is_member, ("n1", "n2", "n3"))), ["n1", "n2"])
+
+
+class TreeTests(LifecycleCase):
+    def test_the_manual_shows_the_tree(self):
+        """If this failed, the manual would name other children, or another order of starting and stopping."""
+        page = (Path(nebula.__file__).parent.parent / "docs/architecture.md").read_text()
+        shown = re.findall(r"^[├└]── (\w+)", page, re.MULTILINE)
+        self.assertEqual([each.name for each in self.node if each is not self.feature], shown[: shown.index("http")])
+
+    def test_an_applications_service_stops_first(self):
+        """If this failed, a node would not wait for an application's service, or would refuse its last record."""
+        self.result(Operator(self.cluster, "operator").client.create_topic("orders", 1, 1))
+        published = []
+
+        async def finish():
+            await pause(self.node.clock, 10)
+            published.append(await self.node.publish("orders", "k", "last"))
+
+        service = Service()
+        service.stopService = lambda: ensureDeferred(finish())
+        service.setServiceParent(self.node)
+        self.member.restart()
+        self.assertEqual(self.wait_for_exit()[0], 0)
+        self.assertEqual(published, [{"partition": 0, "offset": 0}])
+
+    def test_every_stop_waits_for_a_slow_child(self):
+        """If this failed, a node would release its directory, or report its end, while a child still works."""
+        closed, slow = Deferred(), NodeService()
+        slow.stopService = lambda: closed
+        slow.setServiceParent(self.node)
+        stops = [self.node.stopService(), self.node.stopService()]
+        self.cluster.run_for(10)
+        for each in stops:
+            self.assertNoResult(each)
+        self.assertTrue(self.node.getServiceNamed("storage").running)
+        closed.callback(None)
+        self.assertEqual([self.result(each) for each in stops], [None, None])
+        self.assertEqual(self.feature.calls.count("stopService"), 1)
+
+    def test_a_failing_child_does_not_keep_the_others_running(self):
+        """If this failed, a bug in one service would leave the node's logs unsynced and its directory locked."""
+        self.node.log = Mock(**{"failure.return_value": None})  # the simulator fails at a logged error
+        for service in (Service(), NodeService()):
+            service.stopService = lambda: 1 / 0
+            service.setServiceParent(self.node)
+        self.assertIsNone(self.result(self.node.stopService()))
+        self.assertEqual(self.node.log.failure.call_count, 2)
+        self.assertFalse(self.node.getServiceNamed("storage").running)
+
+    def test_a_late_child_gets_the_calls_that_it_missed(self):
+        """If this failed, a service that is added to a ready node would never learn that, or stay after a refusal."""
+        late, refused = RecordingService(), NodeService()
+        late.setServiceParent(self.node)
+        self.assertEqual(late.calls, STARTED)
+        refused.privilegedStartService = Mock(side_effect=StartRefused("the port is taken"))
+        self.assertRaises(StartRefused, refused.setServiceParent, self.node)
+        self.assertNotIn(refused, list(self.node))
+
+    def test_a_refused_start_holds_nothing(self):
+        """If this failed, a node whose last port is taken would keep its other ports, or its directory."""
+        self.member.restart()
+        self.wait_for_exit()
+        process = self.member.machine.boot()
+        node, last = NebulaNode(self.member.settings, process.reactor, process), NodeService()
+        last.privilegedStartService = Mock(side_effect=[StartRefused("the port is taken"), None])
+        last.setServiceParent(node)
+        self.assertRaises(StartRefused, node.begin)
+        self.assertEqual(list(node), [last])
+        self.assertIsNone(self.successResultOf(node.stopService()))
+        self.cluster.run_for(0.1)
+        node.startService()
+        self.assertIs(self.result(node.ready), node)
+        self.assertIs(list(node)[-1], last)
 
 
 class SecuredNodeTests(LifecycleCase):
@@ -209,7 +296,9 @@ class HandoverTests(LifecycleCase):
         """If this failed, clients would wait for an election at each restart."""
         self.member = leader = self.cluster.members[self.node.view.leader(CONTROLLER)[0]]
         replica, led_at_the_end = leader.node.replicas.groups[CONTROLLER], []
-        leader.node.attached.append(Mock(end=lambda: led_at_the_end.append(replica.leads)))
+        service = NodeService()
+        service.stopService = lambda: led_at_the_end.append(replica.leads)
+        service.setServiceParent(leader.node)
         leader.restart()
         self.wait_for_exit()
         self.assertEqual(led_at_the_end, [False])

@@ -122,7 +122,7 @@ class WorkerNodeTests(SynchronousTestCase):
         self.addCleanup(os.close, writer)
         self.patch(notices, "NOTICES", writer)
         sender = notices.WorkerNotices(clock, str)
-        sender.begin()
+        sender.privilegedStartService()
         clock.advance(WATCHDOG_S / 2)
         os.set_blocking(reader, False)
         with open(reader, "rb", buffering=0) as pipe:

@@ -36,6 +36,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.environment import CONTROLLER, Hello
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica, ReplicaListener
+from nebula.broker.services.service import NodeService
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.commands import Command, FinishReassign
 from nebula.cluster.results import Result
@@ -60,7 +61,7 @@ MOVING_TICK_S = 0.1
 Each step waits for the previous one and takes a few round trips."""
 
 
-class ClusterMembership(ReplicaListener):
+class ClusterMembership(NodeService, ReplicaListener):
     """Performs this node's duties as a cluster member."""
 
     log = Logger()
@@ -124,8 +125,9 @@ class ClusterMembership(ReplicaListener):
 
     # ── the beginning ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def begin(self) -> None:
+    def startService(self) -> None:
         """Resume in the cluster that this node belongs to, or look for one."""
+        super().startService()
         if self._identity.cluster:
             return self._open_controller()
         if self.formation.is_listening:
@@ -234,7 +236,7 @@ class ClusterMembership(ReplicaListener):
         self.assignment.caught_up()
         self.view.become_current()
 
-    def stop(self) -> None:
+    def stopping(self) -> None:
         self._stopped = True
         self.registration.stop()
 

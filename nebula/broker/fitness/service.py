@@ -39,6 +39,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.services.service import NodeService
 from nebula.model import NodeName, Position
 from nebula.raft.leader import majority_of
 
@@ -51,7 +52,7 @@ SYNCS_PER_ELECTION = 4
 """An election waits for the candidate's ballot and then for a voter's, and each is synced to two files."""
 
 
-class NodeFitness:
+class NodeFitness(NodeService):
     """The fitness of one node, and what it knows of the others'."""
 
     log = Logger()
@@ -101,10 +102,18 @@ class NodeFitness:
         self._is_unfit = False
         self._next_batches: list[Timer] = []
 
-    def start(self) -> None:
+    def serve_peers(self) -> None:
+        self.links.serve_peers()
+        self.client_ports.serve_peers()
+
+    def startService(self) -> None:
+        super().startService()
         self._timer.start()
 
-    def stop(self) -> None:
+    def disk_failed(self) -> None:
+        self.stopping()
+
+    def stopping(self) -> None:
         self._timer.stop()
         for timer in self._next_batches:
             if timer.active():
@@ -117,7 +126,7 @@ class NodeFitness:
         """The reasons why this node is unfit."""
         return [text for check, text in self.failed.items() if check.is_unfit]
 
-    def problems(self) -> Iterator[tuple[ReportKind, NodeName, str, str]]:
+    def faults(self) -> Iterator[tuple[ReportKind, NodeName, str, str]]:
         """The kind, node, finding and advice of this node's faults, even if all have them, and of peers with faulty
         links to it.
         """

@@ -35,6 +35,7 @@ from nebula.broker.http.source import (
 )
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.types import NodeSource
+from nebula.broker.services.service import NodeService
 from nebula.model import NebulaError
 
 IDLE_S = 60.0
@@ -260,8 +261,10 @@ def is_own(request: Request) -> bool:
     return name == "localhost" or name.endswith(".localhost") or name == gethostname().lower() or is_address(name)
 
 
-class HttpServer:
-    """One node's site. Attached to a node: begin, ready, stopping, end."""
+class HttpServer(NodeService):
+    """One node's HTTP port: health endpoints, metrics, the console, the schema registry and the records API."""
+
+    name = "http"
 
     def __init__(
         self,
@@ -331,20 +334,13 @@ class HttpServer:
 
         return self._source.ready().addCallback(render_readiness)
 
-    # Attached to a node.
-
-    def begin(self) -> None:
-        """Listen. :raises StartRefused: the address cannot be had."""
+    def privilegedStartService(self) -> None:
+        """Listen. :raises StartRefused: the address cannot be bound."""
         self.port = self._listen(self.connections)
 
-    def ready(self) -> None:
-        """Nothing to do: /readyz asks the node."""
-
-    def stopping(self) -> None:
-        """Nothing to do: /readyz asks the node."""
-
-    def end(self) -> Deferred[Any]:
-        """Close every stream and connection, and listen no more."""
+    def stopService(self) -> Deferred[Any]:
+        """Close every stream and connection, and the port."""
+        super().stopService()
         self.events.close()
         if self.api is not None:
             self.api.close()

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.internet.error import CannotListenError, DNSLookupError, InvalidAddressError
 from twisted.internet.protocol import DatagramProtocol
 from twisted.logger import Logger
@@ -117,6 +117,8 @@ class GossipProtocol(DatagramProtocol):
 
     def close(self) -> Deferred[None]:
         """Announce the departure and close the port. Fires when it is closed."""
+        if self._port is None:
+            return succeed(None)
         self.stop()
         return maybeDeferred(self._port.stopListening)
 

@@ -20,7 +20,7 @@ from collections.abc import Callable, Sequence
 from shlex import quote
 from typing import Any, NamedTuple
 
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
 from twisted.internet.endpoints import quoteStringArgument, serverFromString
 from twisted.internet.error import CannotListenError
 from twisted.internet.protocol import Factory
@@ -245,37 +245,27 @@ class Listeners:
         if self.trust is not None:
             self.trust.tick()
 
-    def open(self, server: Any, raft: Any, failed: Callable[[StartRefused], None]) -> None:
-        """Open all listeners.
+    def open_raft(self, factory: Any, failed: Callable[[StartRefused], None]) -> None:
+        """Open the Raft listener.
 
-        :param failed: called if an endpoint fails asynchronously, as some plug-ins may.
-        :raises StartRefused: an address cannot be bound; the listeners already opened are closed again.
+        :param failed: called if the endpoint fails asynchronously, as some plug-ins may.
+        :raises StartRefused: the address cannot be bound.
         """
-        refused: list[StartRefused] = []
-        report: Callable[[StartRefused], None] = refused.append
+        _open(self.raft, factory, failed)
 
-        def log_failure(failure: Any) -> None:
-            report(failure.value)
-
-        rows: list[tuple[Listener, Any]] = [
-            (self.raft, raft),
-            *((each, _Through(server, k)) for k, each in enumerate(self.clients)),
-        ]
-        for listener, factory in rows:
-            listener.listen(factory).addErrback(log_failure)
-            if refused:
-                self.close()
-                raise refused[0]
-        report = failed
+    def open_clients(self, server: Any, failed: Callable[[StartRefused], None]) -> None:
+        """Open the client listeners, as `open_raft` does. After a refusal, `close_clients` closes the earlier ones."""
+        for number, listener in enumerate(self.clients):
+            _open(listener, _Through(server, number), failed)
         self._warn()
 
-    def close(self) -> list[Any]:
-        """Close all listeners, including Raft's. Returns the results to wait for."""
-        return [outcome for each in (*self.clients, self.raft) for outcome in stop_listening(each)]
+    def close_raft(self) -> Deferred[Any]:
+        """Stop accepting connections of other nodes."""
+        return _close([self.raft])
 
-    def close_clients(self) -> list[Any]:
+    def close_clients(self) -> Deferred[Any]:
         """Stop accepting client connections."""
-        return [outcome for each in self.clients for outcome in stop_listening(each)]
+        return _close(self.clients)
 
     @property
     def raft_address(self) -> tuple[str, int]:
@@ -324,10 +314,26 @@ class Listeners:
                 self.log.warn(text, host=host, files=listener.tls.location)
 
 
-def stop_listening(listener: Listener) -> list[Any]:
-    """Close a listener if it is open. Returns the results to wait for."""
-    port, listener.port = listener.port, None
-    return [port.stopListening()] if port is not None else []
+def _open(listener: Listener, factory: Any, failed: Callable[[StartRefused], None]) -> None:
+    """Listen. A refusal is raised if it comes at once, and is otherwise passed to `failed`."""
+    refused: list[StartRefused] = []
+    report: Callable[[StartRefused], None] = refused.append
+
+    def on_failure(failure: Any) -> None:
+        report(failure.value)
+
+    listener.listen(factory).addErrback(on_failure)
+    if refused:
+        raise refused[0]
+    report = failed
+
+
+def _close(listeners: Sequence[Listener]) -> Deferred[Any]:
+    """Close the listeners that are open. Fires when they are closed."""
+    ports = [each.port for each in listeners if each.port is not None]
+    for each in listeners:
+        each.port = None
+    return gatherResults([maybeDeferred(port.stopListening) for port in ports], consumeErrors=True)
 
 
 def http_listener(settings: NodeSettings, reactor: Any) -> Listener | None:

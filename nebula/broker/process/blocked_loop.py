@@ -11,13 +11,16 @@ from collections.abc import Callable
 
 from twisted.logger import Logger
 
+from nebula.broker.services.service import NodeService
+
 CHECK_S, MAX_MISSED_CHECKS = 1.0, 3
 """Checks are counted, and not seconds, so that a pause of the whole process is not taken for a blocked loop."""
 
 
-class BlockedLoopWatch:
-    """Asks the event loop for a turn once a second, while it is `Attached` to a node that has its own process."""
+class BlockedLoopWatch(NodeService):
+    """Asks the event loop for a turn once a second, while a node that has its own process is ready."""
 
+    name = "loop_watch"
     log = Logger()
 
     def __init__(self, in_next_turn: Callable[[Callable[[], None]], object], disconnect: Callable[[], int]) -> None:
@@ -45,14 +48,8 @@ class BlockedLoopWatch:
         while not self._stopped.wait(CHECK_S):
             self.check()
 
-    def begin(self) -> None:
-        """Do nothing until the node is ready."""
-
     def ready(self) -> None:
         threading.Thread(target=self._run, name="nebula-loop-watch", daemon=True).start()
 
     def stopping(self) -> None:
-        self._stopped.set()
-
-    def end(self) -> None:
         self._stopped.set()

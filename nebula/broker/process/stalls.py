@@ -12,13 +12,13 @@ import atexit
 import signal
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from types import FrameType
 from typing import NamedTuple
 
 from twisted.logger import Logger
 
-from nebula.broker.process.counters import Sample
+from nebula.broker.services.service import NodeService
 
 LONG_S = 0.05
 STEP_S = 0.01
@@ -70,9 +70,10 @@ def interrupt(handler: Callable[[int, FrameType | None], None] | None) -> None:
         signal.setitimer(signal.ITIMER_PROF, STEP_S, STEP_S)
 
 
-class StallProfiler:
-    """Records a node's event-loop stalls, but only while it is `Attached` to a node that has its own process."""
+class StallProfiler(NodeService):
+    """Records a node's event-loop stalls, but only as the child of a node that has its own process."""
 
+    name = "stall_profiler"
     log = Logger()
 
     def __init__(self, in_next_turn: Callable[[Callable[[], None]], object], seconds: Callable[[], float]) -> None:
@@ -89,9 +90,6 @@ class StallProfiler:
         """The stalls of the last ten minutes."""
         since = self._seconds() - RECENT_S
         return [turn for turn in self._turns if turn.at >= since]
-
-    def samples(self) -> Iterator[Sample]:
-        yield "nebula_long_turns", (), self.count
 
     def _interrupted(self, _number: int, frame: FrameType | None) -> None:
         if self._began is None:
@@ -116,16 +114,10 @@ class StallProfiler:
                     doing=self._turns[-1].doing,
                 )
 
-    # The `Attached` interface. A node that is starting or stopping leads nothing, so its stalls delay no client.
-
-    def begin(self) -> None:
-        """Do nothing until the node is ready."""
+    # A node that is starting or stopping leads nothing, so its stalls delay no client.
 
     def ready(self) -> None:
         interrupt(self._interrupted)
 
     def stopping(self) -> None:
-        interrupt(None)
-
-    def end(self) -> None:
         interrupt(None)

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from twisted.logger import Logger
 
 from nebula.broker.process.clock import Clock, Timer
+from nebula.broker.services.service import NodeService
 
 WATCHDOG_S = 30
 """A node's loop that stood still for so long is stuck: no disk and no garbage collection takes a tenth of it."""
@@ -22,9 +23,10 @@ PAUSE_S = 0.1
 Linux queues eleven unread ones (net.unix.max_dgram_qlen)."""
 
 
-class Supervisor:
+class Supervisor(NodeService):
     """The other end of $NOTIFY_SOCKET."""
 
+    name = "supervisor"
     log = Logger()
 
     def __init__(self, environ: Mapping[str, str], clock: Clock, alive: Callable[[], str]) -> None:
@@ -65,9 +67,7 @@ class Supervisor:
                 self.log.warn("cannot notify the supervisor of {state}: {error}", state=state, error=error)
             del self._unsent[0]
 
-    # Attached to a node.
-
-    def begin(self) -> None:
+    def privilegedStartService(self) -> None:
         """Begin the watch now: a start may hang, too."""
         self.notify("STATUS=starting: waiting for the cluster")
         self._watch()
@@ -79,8 +79,8 @@ class Supervisor:
         """Report that the node is stopping. The watchdog stays active, because a stop can hang too."""
         self.notify("STOPPING=1\nSTATUS=transferring leadership")
 
-    def end(self) -> None:
-        """Leave no timer behind."""
+    def stopService(self) -> None:
+        super().stopService()
         for timer in (self._timer, self._again):
             if timer is not None and timer.active():
                 timer.cancel()

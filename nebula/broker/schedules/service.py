@@ -70,13 +70,10 @@ class Schedules(NodeService, ClusterListener):
             self.schedulers[name] = Scheduler(name, replica, self._cluster, self._delivery, self._clock, self._turns)
             self.schedulers[name].start()
 
-    async def stopping(self) -> None:
-        self.stop()
-
     def disk_failed(self) -> None:
-        self.stop()
+        self.stopping()
 
-    def stop(self) -> None:
+    def stopping(self) -> None:
         self._stopped = True
         while self.schedulers:
             self.schedulers.popitem()[1].stop()

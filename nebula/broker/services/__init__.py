@@ -1,8 +1,8 @@
-"""What a feature of a node provides: mirrors, schedules, tiers, the registry, the HTTP API, the console and others.
+"""The interface between a node and its child services.
 
-- `service`: `INodeService`, the one interface through which a node runs a feature.
+- `service`: `NodeService`, the base class of the children, with their life cycle.
 - `operations`: the declarations of reports and orders, for which the Kafka protocol has no API.
 - `problems`: the health problems that a service reports.
 
-`broker/node_services.py` creates the services, and `broker/kafka/operations.py` executes their operations.
+`broker/node.py` creates and runs the services, and `broker/kafka/operations.py` executes their operations.
 """

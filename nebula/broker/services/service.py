@@ -1,80 +1,67 @@
-"""The interface between a node and its features."""
+"""NodeService: a child of a node. It has Twisted's life cycle, and the hooks that a node needs beyond it."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
+from typing import Any
 
-from zope.interface import Interface, implementer
+from twisted.application.service import Service
+from twisted.internet.defer import Deferred
 
 from nebula.broker.process.counters import Sample
 from nebula.broker.services.operations import AdminOperation
 from nebula.broker.services.problems import HealthProblem
 
 
-class INodeService(Interface):
-    """A feature of a node. The node calls the methods from `start` to `stop` in this order."""
+class NodeService(Service):
+    """A child of `NebulaNode`. A subclass overrides only what it has.
 
-    def serve_peers() -> None:
-        """Register the handlers of its calls between nodes."""
+    The node calls the methods from `privilegedStartService` to `stopService` in this order. It calls its children in
+    the order of the tree, but in reverse for `stopping` and `stopService`.
+    """
 
-    def operations() -> Iterable[AdminOperation]:
-        """Its reports and orders."""
+    def privilegedStartService(self) -> None:
+        """Open the service's ports. If the node's start is refused afterwards, only `stopService` follows.
 
-    def problems() -> Iterable[HealthProblem]:
-        """Its current health problems, for `nebula doctor`, the console and the alerts."""
-
-    def samples() -> Iterable[Sample]:
-        """Its metrics."""
-
-    def start() -> None:
-        """The node has started, and may not have a cluster yet."""
-
-    def ready() -> None:
-        """The node has applied all commands that were committed before its start."""
-
-    def tick() -> None:
-        """Called about once a second."""
-
-    def disk_failed() -> None:
-        """A write or a sync has failed, and the node is about to stop."""
-
-    async def stopping() -> None:
-        """The node is about to hand over its leaderships. Its clients and peers are still connected."""
-
-    def stop() -> None:
-        """The node has closed its connections. Its threads end next."""
-
-
-@implementer(INodeService)
-class NodeService:
-    """A service that provides nothing, so that a feature overrides only what it has."""
+        :raises StartRefused: a port or a file cannot be used.
+        """
 
     def serve_peers(self) -> None:
-        pass
+        """Register the handlers of the service's calls between nodes."""
+
+    def startService(self) -> None:
+        """Start the service's timers. The node may not have a cluster yet."""
+        super().startService()
+
+    def ready(self) -> None:
+        """The node has applied all commands that were committed before its start, and serves clients."""
+
+    def tick(self) -> None:
+        """Do periodic work. Called about once a second, from the start on."""
+
+    def disk_failed(self) -> None:
+        """A write or a sync has failed, and the node is about to stop."""
+
+    def stopping(self) -> Awaitable[object] | None:
+        """Accept no new work. The node's clients and peers are still connected.
+        The node waits for the result, and then hands over its leaderships."""
+        return None
+
+    def stopService(self) -> Deferred[Any] | None:
+        """Close the service's ports and connections, and end its timers and threads. The node waits for the result."""
+        super().stopService()
+        return None
+
+    # What the service adds to the node's interfaces.
 
     def operations(self) -> Iterable[AdminOperation]:
+        """The service's reports and orders."""
         return ()
 
     def problems(self) -> Iterable[HealthProblem]:
+        """The service's current health problems, for `nebula doctor`, the console and the alerts."""
         return ()
 
     def samples(self) -> Iterable[Sample]:
+        """The service's metrics."""
         return ()
-
-    def start(self) -> None:
-        pass
-
-    def ready(self) -> None:
-        pass
-
-    def tick(self) -> None:
-        pass
-
-    def disk_failed(self) -> None:
-        pass
-
-    async def stopping(self) -> None:
-        pass
-
-    def stop(self) -> None:
-        pass

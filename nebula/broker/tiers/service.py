@@ -157,7 +157,8 @@ class Tiers(NodeService, ReplicaListener):
             return f"{self._view.me.node} has no --tier"
         return await self._context.id_object.objection(store_id, url, needs_records)
 
-    def stop(self) -> None:
+    def stopService(self) -> None:
+        super().stopService()
         for partition in list(self._led.values()):
             self.closing(partition.replica)
         if self._context is not None:

@@ -6,8 +6,8 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula import __version__
+from nebula.broker.components.housekeeping import HousekeepingService
 from nebula.broker.control import cluster_formation
-from nebula.broker.node import NebulaNode
 from nebula.client import NebulaClient
 from nebula.cluster.commands import FinalizeLevel
 from nebula.levels import NEWEST, SECOND, THIRD
@@ -44,7 +44,7 @@ class StartTests(TestCase):
         most of the time until a node is ready."""
         from twisted.internet import reactor
 
-        self.patch(NebulaNode, "_housekeeping", lambda _node, _late: None)  # once, and then no more
+        self.patch(HousekeepingService, "_tick_services", lambda _service, _late: None)  # once, and then no more
         cluster = EmbeddedCluster(reactor)
         self.addCleanup(cluster.stop)
         await cluster.start()

@@ -90,7 +90,7 @@ class RowTests(RowCase):
             scene.run_for(2.5)
             timers = list(fitness._next_batches)
             self.assertTrue(any(timer.active() for timer in timers))
-            fitness.stop()
+            fitness.stopping()
             self.assertFalse(any(timer.active() for timer in timers))
 
     def test_a_node_with_several_unreadable_replicas_hands_over_the_others(self) -> None:

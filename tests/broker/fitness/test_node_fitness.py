@@ -64,7 +64,7 @@ class FitnessCase(SynchronousTestCase):
             on_cut=node.cut_notices.append,
             election_timeout=1.0,
         )
-        self.fitness.start()
+        self.fitness.startService()
 
     def failed_after(self, seconds):
         self.node.clock.pump([1] * seconds)
@@ -105,7 +105,7 @@ class TableTests(FitnessCase):
                 name,
             )
             self.assertEqual(fitness.limits[:2], (storage, accepts_writes), name)
-            self.assertEqual([each[0] for each in fitness.problems()], kind.split(), name)
+            self.assertEqual([each[0] for each in fitness.faults()], kind.split(), name)
             self.assertEqual([labels for _name, labels, value in fitness.samples() if value], [(name,)] * bool(sent))
             self.assertEqual((fitness.is_persisting, not node.hung_disks), (not (sent and storage),) * 2, name)
             self.assertEqual(node.is_stale, name == "metadata")
@@ -125,14 +125,14 @@ class TableTests(FitnessCase):
             {"n2": {"cut": ["n1", "n3"]}},
         ):
             self.start(**measured)
-            self.assertEqual((self.failed_after(10), self.heir(), [*self.fitness.problems()]), ("", "", []), measured)
+            self.assertEqual((self.failed_after(10), self.heir(), [*self.fitness.faults()]), ("", "", []), measured)
 
     def test_faults_of_all_nodes_are_only_reported(self):
         """If this failed, a load balancer would take all nodes out of service, or `doctor` would not name the fault."""
         slow = {"was_sync_slow": True}
         for measured in (SLOW | {"n2": slow, "n3": slow}, {"blocked": [7001], "reaches_peers": False}):
             self.start(**measured)
-            self.assertEqual((self.failed_after(3), len([*self.fitness.problems()])), ("", 1))
+            self.assertEqual((self.failed_after(3), len([*self.fitness.faults()])), ("", 1))
         self.start(slow, **SLOW)
         self.assertEqual(self.failed_after(1), "slow_syncs")
 
@@ -246,7 +246,7 @@ class HandoverTests(FitnessCase):
         self.start({"cut": ["n1"], "link_fault": "it fails"}, {"unanswered": ["n2"], "link_fault": "another link"})
         self.assertEqual((self.failed_after(2), self.heir()), ("links", ""))
         self.assertEqual((self.node.behind_cut_links, self.node.cut_notices), ({"n2"}, ["n2"]))
-        self.assertEqual([each[1] for each in self.fitness.problems()], ["n1", "n2"])
+        self.assertEqual([each[1] for each in self.fitness.faults()], ["n1", "n2"])
         self.node.overdue = ["n3"]
         self.assertEqual(self.fitness.suspected_peers, ["n2", "n3"])
 
@@ -261,5 +261,5 @@ class HandoverTests(FitnessCase):
         """If this failed, a stopped node would go on handing over."""
         self.start(repairs=3)
         self.failed_after(2)
-        self.fitness.stop()
+        self.fitness.stopping()
         self.assertEqual(self.node.clock.getDelayedCalls(), [])

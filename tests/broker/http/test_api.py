@@ -78,7 +78,7 @@ class ApiTests(SiteCase):
             lambda: self.console,
             self.console.admit,
         )
-        self.addCleanup(self.server.end)
+        self.addCleanup(self.server.stopService)
 
     def test_answers(self) -> None:
         """Broken: a group whose name has a slash or an umlaut cannot be looked at."""
@@ -205,7 +205,7 @@ class ApiTests(SiteCase):
         """Broken: forgotten pages take a node's connections, or its stop waits for them."""
         held = [self.ask("/api/events") for _ in range(MAX_STREAMS)]
         self.assertEqual(self.answer("/api/events")[0], 503)
-        self.server.end()
+        self.server.stopService()
         self.assertEqual([each.connected for each in held], [False] * MAX_STREAMS)
 
     def test_none(self) -> None:

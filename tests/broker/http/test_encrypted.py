@@ -49,8 +49,8 @@ class EncryptedTests(TestCase):
 
         clock: Any = reactor
         self.server = HttpServer(FakeNode(), listener.listen_now, clock, has_tls=lambda: True)
-        self.server.begin()
-        self.addCleanup(self.server.end)
+        self.server.privilegedStartService()
+        self.addCleanup(self.server.stopService)
         assert listener.address is not None
         self.port = listener.address[1]
 

@@ -210,7 +210,7 @@ class BrokerForTestsTests(SynchronousTestCase):
         """If this failed, a program with a serializer could not be tested with the fixture,
         or all tests would pay for a registry."""
         with Broker() as broker:
-            self.assertEqual(broker.cluster.node.attached, [])
+            self.assertNotIn("http", broker.cluster.node.namedServices)
             url = broker.registry_url
             with urlopen(f"{url}/subjects/a-value/versions", b'{"schema": "\\"int\\""}', 60) as answer:
                 self.assertEqual(json.load(answer)["id"], 1)

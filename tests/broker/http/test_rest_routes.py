@@ -37,7 +37,7 @@ class RestSiteCase(SiteCase):
             rest=self.handle,
             origins=frozenset(["https://app.example"]),
         )
-        self.addCleanup(self.server.end)
+        self.addCleanup(self.server.stopService)
 
     def handle(self, call):
         self.calls.append(call)
@@ -122,7 +122,7 @@ class AdmissionTests(RestSiteCase):
         self.node.missing = Deferred()
         waiting = self.ask("/readyz")
         self.assertEqual((self.connect()[0], waiting.connected), (None, True))
-        self.server.end()
+        self.server.stopService()
         self.assertEqual((port.stopListening.call_count, waiting.connected), (1, False))
 
     def test_checks_that_also_apply_on_loopback(self):

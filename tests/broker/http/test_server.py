@@ -75,7 +75,7 @@ class SiteCase(SynchronousTestCase):
         self.server = HttpServer(
             self.node, lambda site: self.clock.listenTCP(0, site), self.clock, lambda call, *args: succeed(call(*args))
         )
-        self.addCleanup(self.server.end)
+        self.addCleanup(self.server.stopService)
 
     def connect(self, to: str = "10.0.0.1") -> tuple[Any, Socket]:
         protocol = self.server.connections.buildProtocol(IPv4Address("TCP", "127.0.0.1", 1))
@@ -287,7 +287,7 @@ class PageTests(SiteCase):
             (lambda: self.clock.advance(connections.FLUSH_S - 1), [True, False, False]),
             (lambda: self.clock.advance(1), [True, True, False]),
             (lambda: self.ask("/healthz"), [True, True, False]),
-            (self.server.end, [True, True, True]),
+            (self.server.stopService, [True, True, True]),
         ):
             step()
             self.assertEqual([each.aborted for each in clients], aborted)
@@ -431,6 +431,6 @@ class EventTests(SiteCase):
         self.assertEqual(len(set(self.server.events.streams)), MAX_STREAMS - 1)
         self.clock.advance(KEEP_ALIVE_S)
         self.assertIn(b": still here", open_[1].value())
-        self.server.end()
+        self.server.stopService()
         self.assertEqual((set(self.server.events.streams), self.node.events._listeners), (set(), []))
         self.assertEqual([call for call in self.clock.getDelayedCalls() if call.active()], [])

@@ -141,16 +141,16 @@ class ListeningTests(TestCase):
         opened = Listeners(settings, self.reactor)
         server = NodeServer(Clock(), lambda *_: None)
         server.buildProtocol = build
-        opened.open(server, Factory.forProtocol(Protocol), lambda refused: self.fail(str(refused)))
+        opened.open_raft(Factory.forProtocol(Protocol), self.fail)
+        opened.open_clients(server, self.fail)
         self.addCleanup(lambda: self.end(opened))
         return opened
 
     async def end(self, opened: Listeners) -> None:
         for protocol in self.accepted:
             protocol.transport.abortConnection()
-        for outcome in opened.close():
-            if isinstance(outcome, Deferred):
-                await outcome
+        await opened.close_clients()
+        await opened.close_raft()
 
     async def through(self, family: int, address: Any) -> Any:
         self.changed = Deferred()
@@ -216,12 +216,9 @@ class ListeningTests(TestCase):
             settings = NodeSettings(node="n1", listen_raft="tcp:0", listen_clients=("tcp:0", f"tcp:{taken}"))
             opened = Listeners(settings, self.reactor)
             refused = self.assertRaises(
-                StartRefused,
-                opened.open,
-                NodeServer(Clock(), lambda *_: None),
-                Factory(),
-                self.fail,
+                StartRefused, opened.open_clients, NodeServer(Clock(), lambda *_: None), self.fail
             )
+        await opened.close_clients()
         self.assertIn("NEB-1202", str(refused))
         self.assertIn(str(taken), str(refused))
         self.assertEqual([each.port for each in (opened.raft, *opened.clients)], [None, None, None])

@@ -69,9 +69,9 @@ class PlaintextTests(SynchronousTestCase):
             reactor = Mock(["listenTCP"])
             listeners = Listeners(NodeSettings(node="n1", listen_clients=("tcp:11650", "tcp:11651")), reactor)
             listeners.secure(OURS, "127.0.0.1", plain_too=plain_too)
-            listeners.open(Factory(), Factory(), self.fail)
+            listeners.open_clients(Factory(), self.fail)
             self.assertEqual(
-                [type(each.args[1]) for each in reactor.listenTCP.call_args_list[1:]],
+                [type(each.args[1]) for each in reactor.listenTCP.call_args_list],
                 [TLSOrPlain if plain_too else TLSFactory] * 2,
             )
 

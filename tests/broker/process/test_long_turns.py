@@ -32,7 +32,7 @@ class LongTurnTests(SynchronousTestCase):
         self.now = 0.0
         self.turns = StallProfiler(self.calls.append, lambda: self.now)
         self.turns.ready()
-        self.addCleanup(self.turns.end)
+        self.addCleanup(self.turns.stopping)
 
     def turn(self, work: Callable[[float], None], seconds: float) -> None:
         work(seconds)
@@ -77,7 +77,7 @@ class LongTurnTests(SynchronousTestCase):
         """If this failed, a signal that interrupts its own handler would be taken for a turn as long as
         the node's life."""
         self.compute_seen(0.1)
-        self.turns.end()
+        self.turns.stopping()
         self.calls *= 2
         self.turn(compute, 0)
         self.assertEqual(self.turns.count, 1)
@@ -91,7 +91,7 @@ class LongTurnTests(SynchronousTestCase):
 
     def test_two_interruptions_at_once(self) -> None:
         """If this failed, a turn would be said to have taken all the time since the node's start."""
-        self.turns.end()
+        self.turns.stopping()
         self.turn(time.sleep, 0)
         self.turns._interrupted(0, None)
         self.calls *= 2

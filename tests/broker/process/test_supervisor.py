@@ -38,24 +38,24 @@ class SupervisorTests(SynchronousTestCase):
 
     def test_the_order_of_a_life(self) -> None:
         """Broken: systemd takes the node for ready before it is, or for hung while it works."""
-        self.supervisor.begin()
+        self.supervisor.privilegedStartService()
         self.assertEqual(self.heard(), ["STATUS=starting: waiting for the cluster", "WATCHDOG=1"])
         self.clock.pump([1.0] * 4)
         self.assertEqual(self.heard(), ["WATCHDOG=1"] * 2)
         self.supervisor.ready()
         self.supervisor.stopping()
         self.assertEqual([text.splitlines()[0] for text in self.heard()], ["READY=1", "STOPPING=1"])
-        self.supervisor.end()
+        self.supervisor.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_a_dead_disk_is_not_vouched_for(self) -> None:
         """Broken: a node that can do nothing any more is kept alive by its own watchdog."""
-        self.supervisor.begin()
+        self.supervisor.privilegedStartService()
         self.heard()
         self.wrong = "its disk failed"
         self.clock.pump([1.0] * 10)
         self.assertEqual(self.heard(), [])
-        self.supervisor.end()
+        self.supervisor.stopService()
 
     def test_a_busy_supervisor(self) -> None:
         """If this failed, systemd would wait for ever for a node that was ready while it had no time to listen."""
@@ -70,14 +70,14 @@ class SupervisorTests(SynchronousTestCase):
         self.assertEqual(set(self.heard()), {"somebody else's"})
         self.clock.advance(PAUSE_S)
         self.assertEqual([text.splitlines()[0] for text in self.heard()], ["READY=1", "STOPPING=1"])
-        self.supervisor.end()
+        self.supervisor.stopService()
         self.assertEqual(self.clock.getDelayedCalls(), [])
 
     def test_nobody_listens(self) -> None:
         """Broken: a supervisor that went away takes the node with it."""
         self.socket.close()
-        self.supervisor.begin()
+        self.supervisor.privilegedStartService()
         self.supervisor.ready()
-        self.supervisor.end()
+        self.supervisor.stopService()
         for environ in ({}, {"NOTIFY_SOCKET": ""}, {"NOTIFY_SOCKET": "relative"}):
             self.assertFalse(Supervisor.is_there(environ))

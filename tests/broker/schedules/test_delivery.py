@@ -58,7 +58,7 @@ class ScheduleCase(SynchronousTestCase):
         )
         self.service = Schedules(self.calls, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
         self.service.serve_peers()
-        self.addCleanup(self.service.stop)
+        self.addCleanup(self.service.stopping)
         node.create("__transaction_state", cleanup_policy="compact")
         node.create("t", 2)
         node.create(OWN, cleanup_policy="compact")

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
-from zope.interface.verify import verifyObject
 
+from nebula.broker.features import FEATURES
 from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.node_services import SERVICES, NodeServices
-from nebula.broker.services.service import INodeService
+from nebula.broker.node import NebulaNode
 from nebula.errors import ClientError
 from nebula.testing import Broker
 from tests.support.tiers import in_tier
@@ -19,17 +18,16 @@ class ServiceTests(SynchronousTestCase):
     @in_tier("gate")
     def test_a_node_runs_without_each_service(self):
         """If this failed, the core would depend on a feature, and neither could be read or changed alone."""
-        dependents = {}
-        for name in SERVICES:
-            self.patch(NodeServices, "left_out", {name})
+        dependents, names = {}, [create.__name__ for create in FEATURES]
+        for name in names:
+            self.patch(NebulaNode, "left_out", {name})
             with Broker(offsets_partitions=1) as broker:
                 client, node = broker.client(), broker.cluster.node
                 client.publish("t", "k", name)
                 self.assertEqual([each.text() for each in client.consume("t", until_end=True)], [name])
                 self.assertEqual(client.report("ready"), {"missing": []})
                 self.assertTrue(broker._call(lambda node=node: [*node.health_checks.samples()]))
-                self.assertTrue(all(verifyObject(INodeService, each) for each in node.features))
-                dependents[name] = sorted(set(SERVICES) - vars(node).keys() - {name})
+                dependents[name] = sorted(set(names) - node.namedServices.keys() - {name})
         self.assertEqual(
             {name: others for name, others in dependents.items() if others},
             {

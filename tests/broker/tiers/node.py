@@ -63,7 +63,7 @@ class TierCase(SynchronousTestCase):
 
     def restart(self, bucket):
         """Replace the service by one that knows nothing yet, as on the next leader."""
-        self.tiers.stop()
+        self.tiers.stopService()
         self.start(bucket)
         self.tiers.leader_changed(self.replica, (0, None))
 

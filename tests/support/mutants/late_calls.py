@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.cluster_secret.rotation import Rotation
+from nebula.broker.components.raft import RaftService
 from nebula.broker.control.membership import ClusterMembership
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.share_states import ShareGroupStates, ShareStates, ShareStateShard
@@ -13,7 +14,6 @@ from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.network.call_order import CallOrder
 from nebula.broker.network.link_monitor import LinkMonitor, _Peer
 from nebula.broker.network.peers import Peers
-from nebula.broker.node import NebulaNode
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.broker.tiers.service import Tiers
@@ -109,7 +109,7 @@ LATE_CALLS = (
            "name, is_idle = what, what not in self._queues",
            (_scene("ShareStateTests.test_the_deletion_of_a_state_precedes_the_next_group_of_that_name"),)),
     Mutant("a changed hello is sent only when the change is announced",
-           NebulaNode._housekeeping, "self.peers.greet_again()", "pass", EVERY_FIELD),
+           RaftService.tick, "self._peers.greet_again()", "pass", EVERY_FIELD),
     Mutant("a changed hello is sent only on the node's own connections",
            Peers.greet_again, ' or not self.up(protocol.remote["node"])', "", EVERY_FIELD),
 )

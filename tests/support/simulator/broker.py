@@ -131,7 +131,7 @@ class ManualBroker(ManualHost):
         self.groups, self.transactions, self.shares = broker.groups, broker.transactions, broker.shares
         self.calls, self.server = broker.calls, broker.server
         self.client = ManualClient(self.server)
-        self.membership.begin()
+        self.membership.startService()
         while not self.cluster.caught_up:
             self.step_on()
             self.membership.tick()

@@ -54,6 +54,9 @@ class JobsAtOnce:
             done(None, error)
         return lambda: None
 
+    def stop(self) -> None:
+        """Do nothing: no job is ever pending."""
+
 
 class SyncsAtOnce:
     """A `nebula.broker.replicas.environment.Syncer`: the files are on disk when `request` returns."""

@@ -371,7 +371,7 @@ class Console(NodeService):
         """Every path below /api is also a report."""
         yield AdminReport("", ReportAcl.BY_CONTENT, lambda request: self.report(*request))
 
-    async def stopping(self) -> None:
+    def stopping(self) -> None:
         """Ask the other nodes no more."""
         self._rounds.stop()
 

@@ -104,11 +104,6 @@ class EventArchive:
                 data = file.read() + data
         return data
 
-    def stop(self) -> None:
-        """Write the rest, in place: the thread has ended."""
-        self._write(self._waiting)
-        self._waiting = []
-
     def past(self, since_ms: int, until_ms: int) -> Deferred[ArchivedPeriod]:
         """Read the archive of a period. Peers request it with the call "past"."""
         done: Deferred[ArchivedPeriod] = Deferred()

@@ -19,6 +19,7 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.repeated import Repeated
+from nebula.broker.services.service import NodeService
 from nebula.model import NodeName
 
 CHECK_INTERVAL_S = 0.25
@@ -79,28 +80,24 @@ def note(path: str, faults: list[InjectedFault]) -> None:
     os.replace(temporary, file_of(path))
 
 
-class InjectedFaults:
-    """Applies the injected faults of the node to which it is attached."""
+class InjectedFaults(NodeService):
+    """Applies the injected faults of its node."""
+
+    name = "injected_faults"
 
     def __init__(self, node: FaultyNode) -> None:
         self._node = node
-        self._timer = Repeated(node.clock, self.tick, lambda: CHECK_INTERVAL_S)
+        self._timer = Repeated(node.clock, self.apply_faults, lambda: CHECK_INTERVAL_S)
 
-    def begin(self) -> None:
-        """The parts that are to suffer are there."""
+    def startService(self) -> None:
+        super().startService()
         self._timer.start()
-
-    def ready(self) -> None:
-        """Nothing waits for this."""
 
     def stopping(self) -> None:
         """A node should be able to stop in order."""
         self._timer.stop()
 
-    def end(self) -> None:
-        """Nothing is held."""
-
-    def tick(self, _late: float = 0.0) -> None:
+    def apply_faults(self, _late: float = 0.0) -> None:
         """Apply the faults that the file lists."""
         node, faults = self._node, current(self._node.breaker)
         me, peers = node.identity.node, node.peers

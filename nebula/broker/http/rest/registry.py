@@ -178,7 +178,9 @@ class SchemaRegistry(NodeService):
         clock: DatedClock,
         caller: Callable[[str, str], Caller],
         in_thread: Aside,
+        end_thread: Callable[[], None] = lambda: None,
     ) -> None:
+        self._end_thread = end_thread
         self._schemas, self._cluster, self._topics, self._authorizer = schemas, cluster, topics, authorizer
         self._clock, self._caller, self._in_thread = clock, caller, in_thread
         self.processes = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
@@ -196,7 +198,12 @@ class SchemaRegistry(NodeService):
         for process in self.processes:
             process.tick()
 
-    def stop(self) -> None:
+    def stopService(self) -> None:
+        super().stopService()
+        self.end_processes()
+        self._end_thread()
+
+    def end_processes(self) -> None:
         """End the processes that the node's threads may wait for."""
         for process in self.processes:
             process.stop()

@@ -16,6 +16,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
+from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.http.rest.records import HttpRecords, RecordRequestRefused
 from nebula.broker.http.rest.registry import SchemaRegistry
 from nebula.broker.http.rest.schedules import HttpSchedules
@@ -51,7 +52,7 @@ class RestService(NodeService):
         peer_calls: PeerCalls,
         calls: Calls,
         clock: DatedClock,
-        jobs: Callable[[], JobRunner],
+        jobs: Callable[[], StoppableJobRunner],
         reader: Callable[[str, str], Caller],
         caller: Callable[[str, str], Caller],
         identity: Identity,
@@ -65,7 +66,8 @@ class RestService(NodeService):
         self._identity = identity
         self._examined_insecure = False
         self.registry = registry
-        in_thread = partial(run_in_thread, jobs(), True)
+        self._threads = jobs(), jobs()
+        in_thread = partial(run_in_thread, self._threads[0], True)
         self._records = HttpRecords(
             cluster,
             authorizer,
@@ -74,7 +76,7 @@ class RestService(NodeService):
             clock,
             caller,
             in_thread,
-            partial(run_in_thread, jobs(), False),
+            partial(run_in_thread, self._threads[1], False),
             self.registry,
             topics,
         )
@@ -186,10 +188,14 @@ class RestService(NodeService):
         """Called about once a second."""
         self._examine_insecure()
 
-    def stop(self) -> None:
-        """End the processes that the node's threads may wait for."""
+    def stopService(self) -> None:
+        """End the threads, and before them the processes that they may wait for."""
+        super().stopService()
+        self.registry.end_processes()
         for worker in self._records.tables:
             worker.stop()
+        for thread in self._threads:
+            thread.stop()
 
 
 def _registry_media_type(accepted: str) -> str:

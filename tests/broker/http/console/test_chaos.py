@@ -90,7 +90,7 @@ class ChaosTests(SynchronousTestCase):
             ("heal", {}, (set(), 0, False)),
         ):
             self.successResultOf(self.act(do, **more))
-            faults.tick()
+            faults.apply_faults()
             self.assertEqual((node.peers.apart, node.data.log_syncs.slower_s, node.data.space.shut), wanted, do)
         node.data.space.ran_out.assert_called_once()
         self.failureResultOf(self.act("slow", seconds=MAX_FAULT_S + 1), BadRequest)

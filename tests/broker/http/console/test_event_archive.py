@@ -44,7 +44,7 @@ class MemoryTests(SynchronousTestCase):
         self.events.emit("node", "one")
         self.memory.flush()
         self.events.emit("node", "two")
-        self.memory.stop()
+        self.memory.flush()
         self.begin()
         self.events.emit("node", "three")
         self.assertEqual(
@@ -62,7 +62,7 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(
             (found.led, [event["ts"] for event in found.events], found.gaps), ({"a": [1, 2]}, [1020.0], [])
         )
-        self.memory.stop()
+        self.memory.flush()
         self.now = 1100.0
         self.begin()
         self.memory.flush()
@@ -91,7 +91,7 @@ class MemoryTests(SynchronousTestCase):
         self.memory.flush()
         for group in ("a-2", "a-3", "a-4"):
             self.events.emit("raft", "elected", group=group, from_="n2", term=2)
-        self.memory.stop()
+        self.memory.flush()
         intact = Path(self.path).read_bytes()
         for at, bit in product(range(intact.index(b"a-3")), range(8)):
             flipped = intact[:at] + bytes([intact[at] ^ 1 << bit]) + intact[at + 1 :]
@@ -105,7 +105,7 @@ class MemoryTests(SynchronousTestCase):
         """If this failed, a corrupt line that is still JSON would make the console fail."""
         self.memory.flush()
         self.events.emit("raft", "elected", group="a-2")
-        self.memory.stop()
+        self.memory.flush()
         intact = Path(self.path).read_text()
         for old, new, led in (
             ("", "", {"a": [0, 1, 2]}),

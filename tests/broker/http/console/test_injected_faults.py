@@ -31,7 +31,7 @@ class InjectedFaultTests(TestCase):
     def wrong(self, *mishaps: tuple[str, str, str]) -> None:
         note(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
         for each in self.attached:
-            each.tick()
+            each.apply_faults()
 
     async def until(self, what: Any) -> Any:
         deadline = time.monotonic() + WAIT_S

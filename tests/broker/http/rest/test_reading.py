@@ -141,7 +141,7 @@ class RangeTests(ReadingCase):
             second = self.reply(line)
             self.assertEqual(second.status, 200)
         self.assertEqual([each.stopped for each in self.processes[-2:]], [True, False])
-        self.rest.stop()
+        self.rest.stopService()
         self.assertTrue(self.processes[-1].stopped)
 
     def test_an_empty_response_ends_a_range_only_at_its_end(self):

@@ -41,7 +41,7 @@ class ChangeTests(RestCase):
             self.assertEqual([self.register("orders-key", "int"), self.register("orders-key", "string")], [1, 409])
         self.assertEqual((len(stored(self.node, SCHEMAS_TOPIC)), audited.call_count), (1, 1))
         self.assertEqual(self.reply("GET /schemas/ids/1/schema").body, b'"int"')
-        self.registry.stop()
+        self.registry.stopService()
         self.assertEqual([each.stopped for each in self.processes], [True, True])
 
     def test_no_id_is_assigned_twice(self):
