@@ -42,9 +42,7 @@ class QueueOrder(NamedTuple):
 def queue_order(options: Mapping[str, Any]) -> QueueOrder:
     """Check the transport options. :raises InvalidArgument: one has a wrong value."""
     steps, strategy = options.get("priority_steps") or (), options.get("queue_order_strategy") or "round_robin"
-    if not isinstance(steps, list | tuple | range) or not all(
-        type(each) is int and each in PRIORITIES for each in steps
-    ):
+    if not isinstance(steps, list | tuple | range) or not all(type(each) is int and each >= 0 for each in steps):
         raise InvalidArgument(f"the transport option priority_steps is {steps!r}: use a list of numbers from 0 to 9")
     if strategy not in QUEUE_ORDERS:
         raise InvalidArgument(f"the transport option queue_order_strategy is {strategy!r}: use one of {QUEUE_ORDERS}")
@@ -53,7 +51,8 @@ def queue_order(options: Mapping[str, Any]) -> QueueOrder:
         raise InvalidArgument(
             "the transport option client must be a dict of the client's settings, without transactional_id"
         )
-    return QueueOrder(tuple(sorted({0, *steps})), strategy)
+    # kombu limits priorities to 9, so no task reaches a higher step.
+    return QueueOrder(tuple(each for each in PRIORITIES if not each or each in steps), strategy)
 
 
 def warn_ignored(what: str, names: Iterable[str], advice: str = "") -> None:

@@ -340,7 +340,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
             elif verdict is not None:
-                await self._publish_letter(verdict)
+                await self._publish_letter(verdict, record.topic)
             return verdict is not None
 
         return checked(Block(self._host, None, end))

@@ -23,6 +23,7 @@ from nebula.client.core.building import Message, counted_deliveries, size_of
 from nebula.client.core.client import Consume
 from nebula.client.core.dead_letters import MAX_DELAY_S, PAUSE_S, Rules, is_outage, without_traceback
 from nebula.client.core.feed import Feed, FeedOptions
+from nebula.client.core.letter_topics import create_letter_topic
 from nebula.client.core.settings import AtLeastOne, Span
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
@@ -40,7 +41,6 @@ from nebula.errors.client import (
     UndecodableRecord,
 )
 from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
-from nebula.records.letters import LETTER_BYTES
 
 if TYPE_CHECKING:
     from nebula.client.core.starts import Where
@@ -389,18 +389,7 @@ class HandlerPool:
 class WorkerMethods(SchemaMethods):
     """The part of `nebula.client.base.BaseClient` that runs handlers."""
 
-    async def _publish_worker_letter(self, prepared: set[str], letter: dict[str, Any], source: str) -> None:
-        """Publish a dead letter. If its topic is missing, create it with space for the largest record of `source` and
-        its new headers."""
-        if letter["topic"] not in prepared:
-            with suppress(ClientError):  # it exists, or publishing gives the reason
-                limit = (await checked(Administration).topic_configs(self, source))["max.message.bytes"].value
-                configs = {"max.message.bytes": str(int(limit) + LETTER_BYTES)}
-                await checked(Administration).create_topic(self, letter["topic"], configs=configs)
-            prepared.add(letter["topic"])
-        await self._publish_letter(letter)
-
-    async def _publish_letter(self, letter: dict[str, Any]) -> None:
+    async def _publish_letter(self, letter: dict[str, Any], source: str) -> None:
         """Publish a dead letter, without its traceback if that does not fit. A refusal would abort a transaction, so it
         is avoided.
         """
@@ -411,11 +400,11 @@ class WorkerMethods(SchemaMethods):
         if self._host.core.producer.transactions is not None and not await self._fits(letter):
             letter = without_traceback(letter)
         try:
-            await self._publish_unchanged(letter)
+            await self._publish_unchanged(letter, source)
         except RecordTooLarge:
             if self._host.core.producer.transactions is not None:
                 raise
-            await self._publish_unchanged(without_traceback(letter))
+            await self._publish_unchanged(without_traceback(letter), source)
 
     async def _fits(self, letter: dict[str, Any]) -> bool:
         """Whether a dead letter is known to fit its topic. A missing topic is taken to get the usual limit."""
@@ -426,10 +415,27 @@ class WorkerMethods(SchemaMethods):
         except ClientError as failed:
             return isinstance(failed, NoSuchTopic) and size <= DEFAULT_MAX_MESSAGE_BYTES
 
-    async def _publish_unchanged(self, letter: dict[str, Any]) -> None:
+    async def _publish_unchanged(self, letter: dict[str, Any], source: str) -> None:
         """A subclass's `publish` may encode values, and a dead letter's are encoded already."""
-        client = checked(self)
-        await PassingLetter(letter, client._publish_traced).pass_through(client.publish, self._host.blocks)
+        store = partial(self._store_letter, source)
+        await PassingLetter(letter, store).pass_through(checked(self).publish, self._host.blocks)
+
+    async def _store_letter(self, source: str, topic: str, *record: Any) -> Any:
+        """Publish a dead letter of `source`. A missing topic is created first, because the broker's defaults would let
+        the letter expire."""
+        core = self._host.core
+
+        async def create(deadline: float) -> None:
+            if await core.cluster.missing_topics([topic], deadline):
+                await create_letter_topic(core.admin, topic, [source], deadline)
+
+        if not core.cluster.metadata.partitions(topic):
+            try:
+                await self._ask(create, None)
+            except ClientError as failed:  # publishing gives the reason for a refusal
+                if is_outage(failed):
+                    raise
+        return await checked(self)._publish_traced(topic, *record)
 
     @call
     async def run(
@@ -496,5 +502,5 @@ class WorkerMethods(SchemaMethods):
             raise invalid_argument(
                 "dead_letter_topic", dead_letter_topic, "a topic's name: letters, digits, '.', '_' and '-'"
             )
-        publish = partial(self._publish_worker_letter, set())
+        publish = self._publish_letter
         await HandlerPool(host, decoding, failures, publish, host.tracer(group), time_limit).run(topic, given, options)

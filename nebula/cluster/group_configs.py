@@ -17,6 +17,7 @@ from nebula.cluster.shares.partition import (
 )
 from nebula.cluster.topics import validate_name
 from nebula.levels import CONSUMER_PROTOCOL, FOURTH, SHARE_GROUPS
+from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED
 
 GROUP_SESSION = Definition(
     name="consumer.session.timeout.ms",
@@ -156,9 +157,6 @@ RENEWS = Definition(
     since=SHARE_GROUPS,
     doc="Whether members may renew the lock on a record.",
 )
-LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
-"""The config of a topic that takes dead letters."""
-LETTER_PREFIX = "dlq."
 
 
 def _takes_letters(name: str) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
 from hashlib import sha256
 from itertools import product
@@ -20,6 +20,23 @@ MAX_CLOCK_SKEW_MS = 5_000
 """A record that is this much newer than a letter is not its original: the topic was deleted and created again."""
 LETTER_BYTES = 16 << 10
 """The space for the headers that a dead letter adds."""
+LETTER_PREFIX, LETTER_SUFFIX = "dlq.", "-dead"
+"""The beginning of the name of a share group's dead letter topic, and the end of the Python client's default."""
+LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
+"""The config of a topic that takes dead letters."""
+LETTER_TOPIC_CONFIGS = {"retention.ms": "-1", LETTERS_ALLOWED: "true"}
+"""The configs of every dead letter topic that Nebula creates."""
+
+
+def is_letter_topic(name: str, configs: Mapping[str, str]) -> bool:
+    """Whether a topic's name or configs say that it holds dead letters."""
+    is_named_so = name.startswith(LETTER_PREFIX) or name.endswith(LETTER_SUFFIX)
+    return not name.startswith("__") and (is_named_so or configs.get(LETTERS_ALLOWED) == "true")
+
+
+def resend_group(topic: str) -> str:
+    """The group whose offsets tell which letters of a dead letter topic were resent."""
+    return f"{topic}-resent"
 
 
 def topic_name_part(name: str, max_length: int) -> str:

@@ -121,7 +121,33 @@ class TrustTests(ResendCase):
         self.assertEqual(self.values("other"), [])
 
 
+class OriginTests(ResendCase):
+    def test_a_batch_is_read_once(self):
+        """If this failed, a resend would take quadratic time, or compare a letter with another record."""
+        self.begin("read")
+        self.append(b"1", b"2", b"3")
+        for offset in (2, 1, 3):
+            self.letters(b"%d" % offset, offset=offset)
+        self.assertEqual((self.result(self.resend()), self.outcome()), (({"stars": 3}, 0), ([b"2", b"1", b"3"], 3)))
+        topics = [topic.get("topic") for each in self.sent(apis.FETCH) for topic in each["topics"]]
+        self.assertEqual(topics.count("stars"), 1)
+
+
 class ProgressTests(ResendCase):
+    def test_returns_when_the_records_are_readable(self):
+        """If this failed, a read right after a resend could miss its records."""
+        self.letters(b"a")
+        self.transactor.markers_at = self.world.loop.now + 5
+        self.assertEqual(self.result(self.resend()), ({"stars": 1}, 0))
+        self.assertGreaterEqual(self.world.loop.now, self.transactor.markers_at)
+
+    def test_markers_that_never_come(self):
+        """If this failed, a resend would hang, or report a failure although its records are committed."""
+        self.letters(b"a")
+        self.transactor.markers_at = float("inf")
+        self.assertEqual(self.result(self.resend(timeout=3)), ({"stars": 1}, 0))
+        self.assertIn("may not be readable yet", self.world.warnings[-1])
+
     def test_stops_at_an_untrusted_letter(self):
         """If this failed, the letters behind it would be skipped, or those before it would be repeated."""
         self.begin("read")

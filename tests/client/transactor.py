@@ -30,6 +30,8 @@ class Transactor:
         self._offsets: dict[str, dict[tuple[str, str, int], int]] = {}
         if groups is not None:
             groups.unstable = lambda place: any(place in each for each in self._offsets.values())
+        self.markers_at = 0.0
+        """Until when a committed transaction is described as lacking its markers."""
         self._ids = 1000
         self._version = 0
         self._node = world.body
@@ -44,6 +46,9 @@ class Transactor:
         if key == Api.FindCoordinator:
             address = self.world.nodes[1]
             return {"error_code": 0, "node_id": 1, "host": address.host, "port": address.port}
+        if key == Api.DescribeTransactions:
+            state = "PrepareCommit" if self.world.loop.now < self.markers_at else "CompleteCommit"
+            return {"transaction_states": [{"transaction_state": state}]}
         if not transactional:
             return self._node(number, request)
         self.calls.append(key)

@@ -24,13 +24,12 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.admission import Admission, TopicNotWritable
 from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective_config
-from nebula.cluster.group_configs import LETTERS_ALLOWED
 from nebula.cluster.shares import RecordSpan
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import Header, walk
-from nebula.records.letters import BROKER_PREFIX
+from nebula.records.letters import BROKER_PREFIX, LETTER_TOPIC_CONFIGS, LETTERS_ALLOWED
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch, read_records
 from nebula.storage import CorruptLog
@@ -223,7 +222,7 @@ class DeadLetters:
         cluster = self._cluster
         if cluster.topic(name) is None and in_force(LETTER_TOPICS, cluster.state.cluster_configs):
             with suppress(TopicNameTaken):  # the leader of another partition was quicker
-                await self._topics.create(self._topics.plan(name, configs={LETTERS_ALLOWED: "true"}))
+                await self._topics.create(self._topics.plan(name, configs=LETTER_TOPIC_CONFIGS))
         topic = cluster.topic(name)
         if topic is None:
             raise UnknownTopic(f"there is no topic {name!r}, and {LETTER_TOPICS.name} is not true")

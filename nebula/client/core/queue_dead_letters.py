@@ -7,19 +7,18 @@ up no job creates no topic. Both check again if a leader reports that the topic 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any, Protocol
 
 from nebula.client.core.admin import TopicCalls
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import CoordinatedMembership
+from nebula.client.core.letter_topics import create_letter_topic
 from nebula.client.core.loop import Promise
-from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, TopicExists
+from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
 from nebula.model import TopicPartition
-from nebula.records.letters import LETTER_BYTES, topic_name_part
+from nebula.records.letters import topic_name_part
 
 TOPIC_CONFIG, COPY_CONFIG = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
-TOPIC_CONFIGS = {"retention.ms": -1, "errors.deadletterqueue.group.enable": "true"}
 RECHECK_S = 5.0
 """The minimum time between two checks."""
 
@@ -89,7 +88,7 @@ class QueueDeadLetters:
         elif config.value or config.default:
             name = config.value or f"dlq.{topic_name_part(self._group, 245)}"
             if await self._cluster.missing_topics([name], deadline):
-                await self._create(name, deadline)
+                await create_letter_topic(self._admin, name, self._member.topics, deadline, 1)
             if not config.value:
                 await self._admin.alter_group_configs(self._group, {TOPIC_CONFIG: name, COPY_CONFIG: "true"}, deadline)
                 await self._wait_for_leaders(deadline)
@@ -103,16 +102,6 @@ class QueueDeadLetters:
                 if config is None or config.value:
                     break
                 await cluster.loop.sleep(cluster.settings.retry_first)
-
-    async def _create(self, name: str, deadline: float) -> None:
-        """Create the topic with space for the largest job and its new headers."""
-        limits = []
-        for topic in self._member.topics:
-            with suppress(ClientError):  # the topic may not exist yet, and an ACL may hide its configs
-                limits.append(int((await self._admin.configs(topic, deadline))["max.message.bytes"].value or 0))
-        size = max(limits) + LETTER_BYTES if limits else None
-        with suppress(TopicExists):
-            await self._admin.create(name, deadline, 1, configs={**TOPIC_CONFIGS, "max.message.bytes": size})
 
     def _warn(self, reason: str) -> None:
         if not self._warned:

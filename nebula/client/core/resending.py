@@ -44,12 +44,15 @@ from nebula.records.letters import (
     WriterAccess,
     access_of_writers,
     origin_of,
+    resend_group,
     untrusted_text,
 )
 from nebula.records.schedules import target_of
 
 MAX_RECORDS_IN_FLIGHT = 500
 """Dead letters that are sent back together."""
+MAX_KEPT_BATCHES = 100
+"""The origins whose last batch is kept in memory."""
 
 
 class ReturningLetter(NamedTuple):
@@ -96,13 +99,15 @@ class Resend:
         :param to: the topic that gets all records, instead of their origins.
         """
         self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
-        self._coordinator = NonMemberCoordinator(core.cluster, f"{topic}-resent")
+        self._coordinator = NonMemberCoordinator(core.cluster, resend_group(topic))
         self._writer = core
         """Publishes the records. It is a core of its own, except in a dry run."""
         self._access = dict.fromkeys(allowed, WriterAccess.WRITE)
         self._sent = Counter[str | None]()
         self._is_careful = False
         """Whether each letter is sent alone."""
+        self._batches: dict[TopicPartition, dict[int, Message]] = {}
+        """The records of the last batch that was read of each origin, by offset. The oldest origin is first."""
 
     @property
     def _deadline(self) -> float:
@@ -124,6 +129,8 @@ class Resend:
             reader.pause((), False)
             while not reader.at_end:
                 await self._next_letters(reader, dry)
+            if self._sent and not dry and (transactions := self._writer.producer.transactions) is not None:
+                await self._wait_until_readable(transactions)
         finally:
             reader.close()
             if self._writer is not self._core:
@@ -152,6 +159,17 @@ class Resend:
             self._writer.close()
             self._writer = self._core.sibling(
                 replace(settings, idempotence=self._core.settings.idempotence, transactional_id=None)
+            )
+
+    async def _wait_until_readable(self, transactions: ClientTransactions) -> None:
+        """Wait for the last transaction's markers. Its records are committed, so an error is no failure of the resend."""
+        try:
+            await transactions.wait_for_markers(self._deadline)
+        except (CancelledByCaller, ClientClosed):
+            raise
+        except ClientError as failed:
+            self._core.cluster.environment.warn(
+                f"the dead letters of {self._topic} are resent, but may not be readable yet: {failed}"
             )
 
     async def _next_letters(self, reader: Consumer, dry: bool) -> None:
@@ -262,16 +280,24 @@ class Resend:
         if origin.partition is None or origin.offset is None:
             return None
         tp = TopicPartition(origin.topic, origin.partition)
-        try:
-            data = (await fetch_batches(self._core.cluster, tp, origin.offset, 1, self._deadline)).data
-        except (NoSuchTopic, OffsetOutOfRange):
-            return None
-        for record in read(data[: measure_whole_batches(data)[0]], origin.offset, tp):
-            if record.offset == origin.offset and (
-                origin.has_copy or record.timestamp <= letter.timestamp + MAX_CLOCK_SKEW_MS
-            ):
-                return record
+        record = await self._record_at(tp, origin.offset)
+        if record is not None and (origin.has_copy or record.timestamp <= letter.timestamp + MAX_CLOCK_SKEW_MS):
+            return record
         return None
+
+    async def _record_at(self, tp: TopicPartition, offset: int) -> Message | None:
+        """Read a record. Its batch is kept, because the next letters are usually from the same one."""
+        batch = self._batches.pop(tp, {})
+        if offset not in batch:
+            try:
+                data = (await fetch_batches(self._core.cluster, tp, offset, 1, self._deadline)).data
+            except (NoSuchTopic, OffsetOutOfRange):
+                return None
+            batch = {each.offset: each for each in read(data[: measure_whole_batches(data)[0]], 0, tp)}
+        if len(self._batches) >= MAX_KEPT_BATCHES:
+            del self._batches[next(iter(self._batches))]
+        self._batches[tp] = batch
+        return batch.get(offset)
 
 
 def _offsets_after(letters: list[ReturningLetter]) -> dict[TopicPartition, int]:

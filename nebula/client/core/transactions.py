@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from nebula.client.core.apis import (
     ADD_OFFSETS_TO_TXN,
     ADD_PARTITIONS_TO_TXN,
+    DESCRIBE_TRANSACTIONS,
     END_TXN,
     INIT_PRODUCER_ID,
     KIP_890,
@@ -308,6 +309,25 @@ class ClientTransactions:
         self._partitions = set()
         if reader is not None:
             reader.note_committed(offsets)
+
+    async def wait_for_markers(self, deadline: float) -> None:
+        """Wait until all partitions of the last commit have their markers, which makes its records readable.
+
+        :raises ClientError: that is not confirmed by the deadline.
+        """
+        cluster, body = self._cluster, {"transactional_ids": [self.name]}
+
+        async def is_committing() -> bool:
+            response = await self._coordinator.call("main", DESCRIBE_TRANSACTIONS, body, cluster.timeout(deadline))
+            row = response["transaction_states"][0]
+            if row["error_code"]:
+                self._coordinator.refused(row["error_code"])
+            return bool(row["transaction_state"] == "PrepareCommit")
+
+        while await cluster.retried("describing a transaction", is_committing, deadline):
+            if self._loop.now >= deadline:
+                raise TimedOut(f"the markers of the transaction of {self.name!r} are not written yet")
+            await self._loop.sleep(cluster.settings.retry_first)
 
     async def abort(self, publisher: Flushes, reader: OffsetSource | None, deadline: float) -> None:
         """Abort the open transaction. `reader` gives its records to the program again."""

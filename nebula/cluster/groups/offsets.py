@@ -15,6 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from nebula.cluster.groups.records import Committed
+from nebula.records.letters import resend_group
 
 PartitionKey = tuple[str, int]
 """Topic and partition."""
@@ -227,13 +228,15 @@ def expired_offsets(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKe
     """The offsets that were not committed since `before_ms` (wall clock),
     of topics that the group has not read since then either.
 
-    An offset that is being committed now never expires, nor one that an open transaction may replace.
+    An offset that is being committed now never expires, nor one that an open transaction may replace. Nor does the
+    progress of a resend: its dead letters are kept, and would all be resent again.
     """
     read = group.read_since(before_ms)
     if read is not None:
         for tp, row in group.offsets.items():
             if row.time_ms <= before_ms and tp[0] not in read and not group.offsets.in_use(tp):
-                yield tp
+                if group.name != resend_group(tp[0]):
+                    yield tp
 
 
 # Floors: the offsets below which consumer groups have read everything. Retention needs them.

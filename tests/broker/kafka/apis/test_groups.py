@@ -191,6 +191,15 @@ class OffsetTests(GroupTestCase):
         self.node.step_on(self.node.settings.offsets_retention_check)
         self.assertEqual(self.offsets(), ["t", 2])
 
+    def test_the_progress_of_a_resend_does_not_expire(self):
+        """If this failed, a resend would repeat all dead letters that were resent more than a week ago."""
+        for group in ("t-resent", "other-resent"):
+            topics = [{"name": "t", "partitions": [{"committed_offset": 1}]}]
+            self.assert_ok(self.ask("OffsetCommit", 9, group_id=group, topics=topics))
+        self.now_ms += round(self.node.settings.offsets_retention * 1000) + 5
+        self.node.step_on(self.node.settings.offsets_retention_check)
+        self.assertEqual([name for shard in self.node.groups.shards() for name in shard.groups], ["t-resent"])
+
 
 class ReplicatedCoordinatorTests(GroupTestCase):
     internal_topics = ()
