@@ -16,7 +16,7 @@ from nebula.celery import messages
 from nebula.celery.bindings import PRIVATE_QUEUES, BindingTable, QueueBinding
 from nebula.celery.options import TRANSPORT_OPTIONS, QueueOrder, queue_order, warn_ignored
 from nebula.celery.private_queues import PrivateQueue
-from nebula.celery.task_queues import cancel_schedules
+from nebula.celery.revocation import revoke_schedules
 from nebula.celery.topics import NamespaceTopics
 from nebula.client import NebulaClient
 from nebula.errors.client import InvalidArgument
@@ -85,7 +85,7 @@ class CeleryNamespace:
         due.
         """
         if ids := messages.revoked_ids(envelope):
-            cancel_schedules(self.client, self.topics.prefix, ids)
+            revoke_schedules(self.client, self.topics.prefix, ids)
 
     def publish_event(self, envelope: dict[str, Any], exchange: str, routing_key: str) -> None:
         """Publish without waiting. A worker sends events from its event loop,

@@ -9,7 +9,7 @@ from itertools import groupby
 from typing import Literal
 from weakref import WeakKeyDictionary
 
-from nebula.celery.options import Rank, log
+from nebula.celery.options import Rank
 from nebula.celery.topics import known_offsets, live_keys
 from nebula.client import Consume, NebulaClient
 from nebula.client.core.backlog import WorkItem
@@ -17,8 +17,8 @@ from nebula.client.core.feed import FeedOptions
 from nebula.client.core.job_feed import JobConsumer, QueueFeed
 from nebula.client.core.job_scheduler import PROBE_S, JobSession, JobSlots, ScheduledFetcher
 from nebula.client.host import ClientHost
-from nebula.errors.client import ClientClosed, InvalidGroup, NotAuthorised
-from nebula.records.schedules import MAX_ID_BYTES, schedule_topic
+from nebula.errors.client import ClientClosed, InvalidGroup
+from nebula.records.schedules import schedule_topic
 
 Settlement = Literal["accept", "reject", "requeue", "return"]
 """The end of a delivery. "return" is a requeue that does not count towards the delivery limit."""
@@ -41,27 +41,17 @@ def queue_length(client: NebulaClient, topic: str) -> int:
     return sum(lengths.values())
 
 
-def _schedule_topics(client: NebulaClient, topics: Sequence[str]) -> list[str]:
+def schedule_topics(client: NebulaClient, topics: Sequence[str]) -> list[str]:
     """The schedule topics that these topics have."""
     names = [schedule_topic(each) for each in topics]
     missing = client._call(lambda deadline: client._core.cluster.missing_topics(names, deadline), None)
     return [each for each in names if each not in missing]
 
 
-def cancel_schedules(client: NebulaClient, prefix: str, task_ids: Sequence[str]) -> None:
-    """Cancel the schedules of tasks in all topics of a namespace. A task's ID does not name its queue."""
-    tombstones = [(each, None) for each in task_ids if 0 < len(each.encode()) <= MAX_ID_BYTES]
-    for schedules in _schedule_topics(client, [each for each in client.topics() if each.startswith(prefix)]):
-        try:
-            client.publish_many(schedules, tombstones)
-        except NotAuthorised as refused:
-            log.warning("revoked tasks may stay scheduled in %s: %s", schedules, refused)
-
-
 def purge(client: NebulaClient, topic: str) -> int:
     """Delete the waiting and scheduled tasks of a topic, and return their number."""
     length = 0
-    for schedules in _schedule_topics(client, [topic]):
+    for schedules in schedule_topics(client, [topic]):
         length += len(pending := live_keys(client, schedules))
         client.publish_many(schedules, [(key, None) for key in pending])
     length += queue_length(client, topic)

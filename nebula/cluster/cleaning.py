@@ -10,7 +10,7 @@ Rules:
    or if the log is too large (`retention.bytes`) or has too many segments (`nebula.retention.segments`).
 3. Segments that a live consumer group has not consumed are kept even if they are due (`nebula.retention.groups`), up to
    `nebula.retention.group.bytes`. While it is unknown what the groups have consumed, they count as having
-   consumed nothing.
+   consumed nothing. A share group is always live.
 4. Segments that *every* group has consumed may be deleted before they are due, if the topic says so
    (`nebula.retention.consumed`).
 
@@ -92,8 +92,8 @@ class RetentionConfig(NamedTuple):
 
     @property
     def asks_groups(self) -> bool:
-        """Whether the decision depends on what groups have consumed."""
-        return self.delete and (self.consumed or (self.groups and max(self.ms, self.bytes, self.segments) >= 0))
+        """Whether the groups' positions are needed: for the decision, or to count the jobs that it deletes."""
+        return self.delete and (self.consumed or max(self.ms, self.bytes, self.segments) >= 0)
 
 
 def new_start(

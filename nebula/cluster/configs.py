@@ -158,7 +158,7 @@ nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=bo
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
   deleted first.
 nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
-  How long after its last commit a group without members still counts as active.
+  How long after its last commit a consumer group without members still counts as active. A share group always does.
 nebula.retention.consumed boolean default=false since=1 shortcuts=both
   Whether to delete records once every group that commits offsets for the partition has consumed them, without waiting for retention.ms or
   retention.bytes.

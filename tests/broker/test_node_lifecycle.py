@@ -100,7 +100,9 @@ class SingleNodeTests(LifecycleCase):
         """If this failed, `doctor`, the metrics or the readiness report would miss a hung disk or a service's
         problem."""
         client = Operator(self.cluster, "operator").client
-        self.feature.problems = lambda: [health_problem(kind, "n1", "", "") for kind in ("mirror", "file_system")]
+        self.feature.problems = lambda: [
+            health_problem(kind, "n1", "", "") for kind in ("mirror", "file_system", "lost_jobs")
+        ]
         self.result(client.create_topic("orders", 1, 1))
         self.cluster.run_for(2)
         self.member.machine.hang_syncs(100)
@@ -108,8 +110,8 @@ class SingleNodeTests(LifecycleCase):
         self.assertIn("hangs", self.result(client.report("ready"))["missing"][0])
         now = self.result(self.node.reports.reporter.account("", 0, 0, 0, 0))["now"]
         self.assertEqual(
-            [[each["kind"] for each in now[key]] for key in ("troubles", "minor_troubles")],
-            [["fitness", "mirror"], ["file_system"]],
+            [[each["kind"] for each in now[key]] for key in ("troubles", "minor_troubles", "lost_jobs")],
+            [["fitness", "mirror"], ["file_system"], ["lost_jobs"]],
         )
         self.assertEqual((now["persists"], now["disk_full"], now["limits"]), (False, False, self.node.fitness.limits))
         samples = list(self.node.observer.samples())

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock, deferLater
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.celery import bindings, messages, namespace, options, topics, transport
+from nebula.celery import bindings, messages, namespace, options, revocation, topics, transport
 from nebula.client import Message
 from nebula.client.core.backlog import Backlog, WorkItem
 from nebula.client.core.job_feed import JobConsumer, QueueFeed
@@ -156,8 +156,12 @@ class MemoryClient:
         self.publish_later(topic, key, value, headers=options.get("headers"))
 
     def publish_many(self, topic, records):
-        for key, value in records:
-            self.publish(topic, key, value)
+        for key, value, *headers in records:
+            self.publish(topic, key, value, headers={name: text.decode() for name, text in dict(*headers).items()})
+
+    def pending_schedules(self, topic, ids):
+        last = {each.key: each for each in self.logs[topic]}
+        return {each: last[each] for each in ids if each in last and last[each].value is not None}
 
     def publish_later(self, topic, key, value, partition=0, headers=None):
         key, value = (each.encode() if isinstance(each, str) else each for each in (key, value))
@@ -184,6 +188,7 @@ class TransportCase(SynchronousTestCase):
         self.client, self.client_arguments, self.logged = MemoryClient(self.time), [], []
         self.patch(namespace, "NebulaClient", self._new_client)
         self.patch(namespace, "_namespaces", {})
+        self.patch(revocation, "pending_schedules", MemoryClient.pending_schedules)
         self.patch(options.log, "filters", [lambda record: self.logged.append(record.getMessage())])
         options._warn.cache_clear()
         self.addCleanup(options._warn.cache_clear)

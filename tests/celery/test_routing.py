@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 from twisted.internet.defer import succeed
 
-from nebula.celery import bindings
+from nebula.celery import bindings, revocation
 from nebula.celery.bindings import QueueBinding
 from nebula.celery.messages import is_event, revoked_ids
 from nebula.celery.topics import live_keys
@@ -197,6 +197,25 @@ class DueTimeTests(TransportCase):
         self.assertEqual((self.scheduled(), len(self.scheduled("celery2.q"))), ([b"2"], 3))
         self.assertNotIn(schedule_topic("celery.unscheduled"), self.client.logs)
 
+    def test_a_revoked_task_expires_at_once(self):
+        """If this failed, a revoked task would run, or its caller would wait for ever."""
+        self.send_task("1", eta=FUTURE)
+        self.revoke("1")
+        before, after = self.client.logs[schedule_topic("celery.q")]
+        expected = json.loads(before.value)
+        expected["headers"] |= {"eta": None, "expires": revocation.EXPIRED}
+        self.assertEqual((after.key, json.loads(after.value)), (b"1", expected))
+        self.assertLessEqual(int(dict(after.headers)["nebula.at"]), datetime.now(UTC).timestamp() * 1000)
+
+    def test_a_schedule_that_cannot_be_read_is_cancelled(self):
+        """If this failed, a task would run although a sender without the permission to read has revoked it."""
+        self.send_task("1", eta=FUTURE)
+        self.client.publish("celery.q", None, "no message", at=FUTURE, schedule_id="2")
+        self.revoke("2")
+        self.patch(revocation, "pending_schedules", failing(NotAuthorised()))
+        self.revoke("1")
+        self.assertEqual(live_keys(self.client, schedule_topic("celery.q")), [])
+
     def test_failures_of_a_revocation(self):
         """If this failed, a revocation would seem complete although its task is still scheduled."""
         self.send_task("1", eta=FUTURE)
@@ -246,10 +265,10 @@ class DueTimeTests(TransportCase):
         self.assertEqual((self.scheduled("celery.a"), self.scheduled("celery.b")), ([b"1"], []))
 
     def test_purging_counts_pending_schedules_of_any_priority(self):
-        """If this failed, a purge without priority_steps would leave tasks behind, or count revoked ones."""
+        """If this failed, a purge without priority_steps would leave tasks behind, or count one twice."""
         self.connect(transport_options={"priority_steps": [9]})
         for name in "123":
             self.send(name, priority=9, headers={"task": "add", "id": name, "eta": FUTURE})
         self.connect()
         self.revoke("2")
-        self.assertEqual((self.channel.queue_purge("q"), self.scheduled("celery._priority9.q")), (2, []))
+        self.assertEqual((self.channel.queue_purge("q"), self.scheduled("celery._priority9.q")), (3, []))

@@ -48,6 +48,12 @@ class ConnectionTests(TransportCase):
         ):
             self.assertRaises(errors.InvalidArgument, self.connect, transport_options=options)
 
+    def test_priority_steps_above_nine(self):
+        """If this failed, an application with a common setting for Redis could not send tasks."""
+        self.connect(transport_options={"priority_steps": list(range(11))})
+        self.send("last", priority=10)
+        self.assertEqual(list(self.client.logs), ["celery._priority9.q"])
+
     def test_tls_options(self):
         """If this failed, a connection would be unencrypted, or trust other authorities than the given ones."""
         for off in (None, False, "False", "0"):

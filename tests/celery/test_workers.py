@@ -263,6 +263,9 @@ class WorkerTests(CeleryCase):
         self.assertEqual(sorted(run["worker"] for run in self.runs.wait(2)), ["a@test", "b@test"])
         deployment.app.control.revoke("unwanted", reply=True, limit=2, timeout=TIMEOUT_S)
         self.assertRaises(TaskRevokedError, deployment.task("add", 1, 1).apply_async(task_id="unwanted").get, TIMEOUT_S)
+        later = deployment.task("add", 1, 1).apply_async(countdown=86_400)
+        later.revoke()
+        self.assertRaises(TaskRevokedError, later.get, TIMEOUT_S)
 
     def test_purge_chord_and_beat(self) -> None:
         """If this failed, purged tasks would run, or chords and periodic tasks would not."""

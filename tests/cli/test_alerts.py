@@ -252,6 +252,7 @@ class AlertTests(SynchronousTestCase):
             cluster.page("n3", "/healthz")
             kinds = set(get_args(ProblemKind)) - {"replica", "fitness", "file_system"}  # their alerts were played above
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
+            kinds.remove("lost_jobs")  # the queue has a dead letter topic
             for kind in kinds:
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
@@ -262,6 +263,7 @@ class AlertTests(SynchronousTestCase):
             filling = {'nebula_tier_disk_full_seconds{job="nebula",instance="n1"}': f"3600+0x{MINUTES}"}
             filling['nebula_backup_age_seconds{job="nebula",instance="n1"}'] = f"100000+60x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="share_state",about="jobs"}'] = f"1+0x{MINUTES}"
+            filling['nebula_trouble{job="nebula",instance="n1",kind="lost_jobs",about="jobs"}'] = f"1+0x{MINUTES}"
             # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its
             # next measurement.
             self.fire(eventually("each kind in one scrape", lambda: self.series_with(kinds)) | filling, [
@@ -269,7 +271,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaGroupUnread", "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls",
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
-                "NebulaShareStateUnwritable",
+                "NebulaShareStateUnwritable", "NebulaJobsLost",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

@@ -146,7 +146,7 @@ class ProgressTests(ResendCase):
         self.letters(b"a")
         self.transactor.markers_at = float("inf")
         self.assertEqual(self.result(self.resend(timeout=3)), ({"stars": 1}, 0))
-        self.assertIn("may not be readable yet", self.world.warnings[-1])
+        self.assertIn("may not be readable yet", self.world.log[-1])
 
     def test_stops_at_an_untrusted_letter(self):
         """If this failed, the letters behind it would be skipped, or those before it would be repeated."""

@@ -206,6 +206,6 @@ class CoordinatorTests(SynchronousTestCase):
             cluster = SimpleNamespace(topic=lambda _name, topic_id: topics[topic_id])
             rounds = ConsumedRounds(None, None, cluster, None, Coordinator())
             shard = SimpleNamespace(states={ShareKey("g", each.hex(), 0): ShareState(1, start=5) for each in topics})
-            return partial(self.assertRaises, StopIteration, rounds._share_rows([(1, names(size))], shard).send, None)
+            return partial(self.assertRaises, StopIteration, rounds._queue_rows(set(names(size)), shard).send, None)
 
         self.assertLess(growth(prepare, 30), LINEAR)

@@ -55,7 +55,7 @@ class RetentionTests(SynchronousTestCase):
         """If this failed, retention would decide without the offsets that it depends on."""
         for limit in ("ms", "bytes", "segments"):
             self.assertEqual(
-                [KEEP_ALL._replace(groups=each, **{limit: 0}).asks_groups for each in (True, False)], [True, False]
+                [KEEP_ALL._replace(groups=each, **{limit: 0}).asks_groups for each in (True, False)], [True, True]
             )
         self.assertEqual(
             [KEEP_ALL._replace(consumed=True, delete=each).asks_groups for each in (True, False)], [True, False]

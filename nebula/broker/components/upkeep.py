@@ -12,6 +12,7 @@ from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.host import ReplicaHost
+from nebula.broker.services.problems import HealthProblem
 from nebula.broker.services.service import NodeService
 from nebula.broker.upkeep.upkeep import Upkeep
 
@@ -48,3 +49,6 @@ class UpkeepService(NodeService):
 
     def samples(self) -> Iterable[Sample]:
         return self.upkeep.samples()
+
+    def problems(self) -> Iterable[HealthProblem]:
+        return self.upkeep.retention.deleted_jobs.problems()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_CALL_S, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.upkeep.retention import GroupNeedsQuery
@@ -110,6 +110,8 @@ LagResult = list[tuple[Offset, float, Offset] | None]
 or None if another node leads the partition."""
 FloorRow = tuple[int, str, int, Offset | None, Offset]
 """(idle ms, topic, partition, smallest offset of live groups, of all groups); see `Floor`."""
+QueueRow = tuple[str, int, str, Offset, int]
+"""(topic, partition, share group, its first unfinished job, the finished jobs after it)."""
 
 
 class ConsumedResponse(TypedDict):
@@ -118,6 +120,8 @@ class ConsumedResponse(TypedDict):
     its partition 0.
     """
     rows: list[FloorRow]
+    queues: NotRequired[list[QueueRow]]
+    """Releases up to 0.5.0 do not send them."""
 
 
 @peer_call("lags", READ_ONLY)

@@ -11,14 +11,17 @@ result for it is unknown.
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from twisted.internet.defer import DeferredList
 
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, find_consumed_offsets
+from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, QueueRow, find_consumed_offsets
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
 from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.upkeep.deleted_jobs import QueuePosition
 from nebula.broker.upkeep.retention import GroupNeedsQuery
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.groups.offsets import ROWS_AT_ONCE, Floors, consumed_floors, group_chunks
@@ -38,6 +41,7 @@ class ConsumedOffsets:
         self._missing = set(range(-states, partitions))
         self._asked = {(idle_ms, topic) for idle_ms, topics in question for topic in topics}
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
+        self._queues: dict[tuple[str, int], dict[str, QueuePosition]] = {}
 
     def add(self, response: ConsumedResponse) -> None:
         self._missing -= set(response["covered"])
@@ -46,10 +50,16 @@ class ConsumedOffsets:
             known_live, known_every = self._floors.get(key, (live, every))
             lives = [offset for offset in (live, known_live) if offset is not None]
             self._floors[key] = min(lives, default=None), min(every, known_every)
+        for topic, partition, group, start, settled in response.get("queues", ()):
+            self._queues.setdefault((topic, partition), {})[group] = QueuePosition(group, start, settled)
+
+    def queues(self, tp: TopicPartition) -> list[QueuePosition]:
+        """The positions of the share groups that read a partition, as far as their owners have responded."""
+        return list(self._queues.get(tp, {}).values())
 
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets:
         """The offsets that groups still need in one partition.
-        A group is live if it has members or committed within `idle_ms`."""
+        A consumer group is live if it has members or committed within `idle_ms`, and a share group always."""
         if self._missing or (idle_ms, tp.topic) not in self._asked:
             return NeededOffsets(False)
         return NeededOffsets(True, *self._floors.get((idle_ms, tp.topic, tp.partition), (None, None)))
@@ -93,24 +103,22 @@ class ConsumedRounds:
             for (topic, partition), floor in (await self._floors(idle_ms, shards)).items():
                 if topic in wanted:
                     rows.append((idle_ms, topic, partition, floor.live, floor.every))
-        for shard in states:
-            rows += await self._share_rows(question, shard, self._clock.doubt_ms())
+        idle_times = {topic: idle_ms for idle_ms, topics in question for topic in topics}
+        queues = [row for shard in states for row in await self._queue_rows(idle_times, shard)]
+        rows += [(idle_times[topic], topic, partition, start, start) for topic, partition, _group, start, _ in queues]
         covered = [
             *(-1 - shard.index for shard in states if shard.alive),
             *(shard.index for shard in shards if shard.alive),
         ]
-        return {"covered": sorted(covered), "rows": rows}
+        return {"covered": sorted(covered), "rows": rows, "queues": queues}
 
-    async def _share_rows(self, question: GroupNeedsQuery, shard: ShareStateShard, doubt_ms: int = 0) -> list[FloorRow]:
-        """The positions of share groups. An active group's state is written periodically, even without new records."""
-        rows: list[FloorRow] = []
-        asked = [(idle_ms, set(topics)) for idle_ms, topics in question]
+    async def _queue_rows(self, topics: Container[str], shard: ShareStateShard) -> list[QueueRow]:
+        """The positions of share groups in these topics."""
+        rows: list[QueueRow] = []
         for number, (key, state) in enumerate(list(shard.states.items()), 1):
             topic = self._cluster.topic(None, bytes.fromhex(key.topic_id))
-            for idle_ms, topics in asked:
-                if topic is not None and topic.name in topics and state.start != UNKNOWN:
-                    live = state.start if state.written_ms >= self._clock.wall_ms() - doubt_ms - idle_ms else None
-                    rows.append((idle_ms, topic.name, key.partition, live, state.start))
+            if topic is not None and topic.name in topics and state.start != UNKNOWN:
+                rows.append((topic.name, key.partition, key.group, state.start, state.settled))
             if not number % ROWS_AT_ONCE:
                 await pause(self._clock)
         return rows

@@ -289,7 +289,7 @@ UNUSED_S = 70.0
 longer than a fetch may wait."""
 STAMP_S = 300.0
 """Seconds after which the state of a partition that is being read is rewritten,
-so that retention sees the group as active."""
+so that nodes up to 0.5.0 see the group as active in their retention."""
 RESET_OR_DELETED = frozenset((errors.FENCED_STATE_EPOCH, errors.GROUP_ID_NOT_FOUND))
 FINAL = RESET_OR_DELETED | {errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_SERVER_ERROR}
 """Write errors after which this leader must stop serving the partition."""

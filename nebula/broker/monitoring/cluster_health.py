@@ -82,7 +82,7 @@ class ClusterAssessment:
         for name in sorted(self._snapshot.heard):
             now = self._snapshot.news[name].now
             troubles = now["troubles"] if "troubles" in now else filling(name, now["disk_free"], now["disk_size"])
-            for each in (*troubles, *now.get("minor_troubles", ())):
+            for each in (*troubles, *now.get("minor_troubles", ()), *now.get("lost_jobs", ())):
                 if each["kind"] == "disk" and now["disk_full"]:
                     continue  # the verdict says that it is full already
                 found.setdefault((each["kind"], each["about"], "" if each["kind"] == "clock" else each["text"]), each)

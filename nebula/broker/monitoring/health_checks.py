@@ -35,6 +35,7 @@ from nebula.broker.services.problems import HealthProblem, ProblemKind, health_p
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, format_count, format_duration
 from nebula.model import NodeName, Offset, TopicPartition
+from nebula.records.letters import resend_group
 
 MAX_PROBLEMS_PER_KIND = 20
 """The maximum number of problems of one kind that a node reports."""
@@ -93,10 +94,10 @@ def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[
 
 def unread(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
     """Describe a group that has lag but no active consumer; otherwise None. Consumers that are not members are detected
-    by their commits.
+    by their commits. The group of a resend never has any: its lag is reported as dead letters.
     """
     oldest = max((lag.seconds for lag in lags if lag.records), default=0.0)
-    if group.members or oldest < UNREAD_S:
+    if group.members or oldest < UNREAD_S or all(lag.group == resend_group(lag.topic) for lag in lags):
         return None
     idle = (now_ms - max([group.since_ms, *(row.time_ms for row in group.offsets.values())])) / 1000
     waiting = format_count(sum(lag.records for lag in lags), "record")
@@ -171,6 +172,7 @@ class HealthChecks:
             self._hanging,
             self._share_states,
             self._dead_letters,
+            self._lost_jobs,
             self._disk,
             self._damaged,
             self._unread,
@@ -276,10 +278,12 @@ class HealthChecks:
                 "To discard the dead letters instead, remove errors.deadletterqueue.topic.name from the group."
             )
             yield health_problem("dead_letter", group, text, todo)
+
+    def _lost_jobs(self) -> Iterator[HealthProblem]:
         for group, count in self._shares.lost_jobs():
             text = f"Share group {group} has given up {format_count(count, 'job')} on {self._me} without a dead letter."
             todo = "Set the group's errors.deadletterqueue.topic.name: to the empty name if it needs no dead letters."
-            yield health_problem("dead_letter", group, text, todo)
+            yield health_problem("lost_jobs", group, text, todo)
 
     def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()

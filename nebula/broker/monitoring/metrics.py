@@ -171,6 +171,11 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_records_out": MetricInfo(
         "gauge", ("group", "topic"), "Share group records that members have acquired but not yet acknowledged."
     ),
+    "nebula_group_deleted_jobs": MetricInfo(
+        "counter",
+        ("group", "topic"),
+        "Unfinished jobs of a share group that retention has deleted, reported by the partition's leader.",
+    ),
     "nebula_reactor_stall_seconds_max": MetricInfo(
         "gauge", (), "Longest event-loop stall in the last one to two minutes."
     ),

@@ -23,9 +23,8 @@ from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
 
 SHOWN = 3
-MINOR_PROBLEMS = ("group", "turn", "file_system")
-"""Problems that are shown but do not affect the verdict's status: the cluster works, and nothing gets worse by waiting.
-"""
+MINOR_PROBLEMS = ("group", "turn", "file_system", "lost_jobs")
+"""Problems that are shown but do not affect the verdict's status: the cluster itself works."""
 
 
 class NodeSeen(NamedTuple):

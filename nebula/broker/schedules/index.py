@@ -119,6 +119,12 @@ class ScheduleIndex:
         digest = digest_of(schedule_id)
         return digest in self._tables[digest % TABLES]
 
+    def pending_offset(self, schedule_id: bytes) -> Offset | None:
+        """The offset of a pending schedule's record."""
+        digest = digest_of(schedule_id)
+        entry = self._tables[digest % TABLES].get(digest)
+        return None if entry is None else offset_of(entry)
+
     def is_current(self, entry: Entry) -> bool:
         digest = entry & DIGEST_MASK
         return self._tables[digest % TABLES].get(digest) == entry

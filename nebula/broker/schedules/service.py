@@ -136,6 +136,7 @@ class Schedules(NodeService, ClusterListener):
         yield AdminReport("scheduled/all", ReportAcl.BY_CONTENT, self._report_all)
         yield AdminReport("scheduled/next/", ReportAcl.DESCRIBE_TOPIC, self._report_next)
         yield AdminReport("scheduled/deliveries/", ReportAcl.DESCRIBE_TOPIC, self._report_deliveries)
+        yield AdminReport("scheduled/offsets/", ReportAcl.DESCRIBE_TOPIC, self._report_offsets)
 
     async def _report_all(self, request: ReportRequest) -> list[ScheduleStatus]:
         await self._cluster.wait_for_seen_topics()
@@ -144,6 +145,19 @@ class Schedules(NodeService, ClusterListener):
     async def _report_next(self, request: ReportRequest) -> list[ScheduleStatus]:
         """The argument is TOPIC/COUNT."""
         return [await self.status(*_topic_and_number(request.argument), request.reader)]
+
+    async def _report_offsets(self, request: ReportRequest) -> list[int | None]:
+        """The offset of each ID's pending schedule, from the leader of the schedule topic.
+        The argument is TOPIC/ID,ID,..., with the IDs in hexadecimal."""
+        target, _, listed = request.argument.partition("/")
+        self._authorizer.require(request.reader, Operation.READ, Resource.TOPIC, target)
+        try:
+            ids = [bytes.fromhex(each) for each in listed.split(",")]
+        except ValueError:
+            raise DecodeError(f"there is no report for {request.argument[:100]!r}") from None
+        scheduler = self._leading(schedule_topic(target))
+        await scheduler.current_status(0)  # it waits for the index
+        return [scheduler.index.pending_offset(each) for each in ids]
 
     async def _report_deliveries(self, request: ReportRequest) -> RecentDeliveries:
         """The argument is TOPIC/SERIAL."""

@@ -15,6 +15,7 @@ ProblemKind = Literal[
     "transaction",
     "share_state",
     "dead_letter",
+    "lost_jobs",
     "turn",
     "peer",
     "store",

@@ -15,6 +15,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner
+from nebula.broker.upkeep.deleted_jobs import DeletedJobs, QueuePosition
 from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummary, new_start, wants_roll
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.state import ClusterState
@@ -34,6 +35,7 @@ class GroupNeeds(Protocol):
     """The offsets that consumer groups have read in the requested topics."""
 
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets: ...
+    def queues(self, tp: TopicPartition) -> Sequence[QueuePosition]: ...
 
 
 @define(eq=False, repr=False, slots=False)
@@ -53,6 +55,7 @@ class RetentionRounds:
     def __attrs_post_init__(self) -> None:
         self._next = self._clock.seconds() + self._every_s
         self._running = False
+        self.deleted_jobs = DeletedJobs(self._replicas.me.node, self._clock.seconds)
 
     def tick(self) -> None:
         """Begin a retention check if one is due and the previous one has finished."""
@@ -82,13 +85,12 @@ class RetentionRounds:
         for number, (tp, replica) in enumerate(list(self._replicas.by_name.items())):
             policy = policies.get(tp.topic)
             if policy is not None and self._replicas.has(replica):
-                needs = consumed.needs(policy.idle_ms, tp)
-                self._cleaner.call_replica(replica, self._one, replica, policy, local.get(tp.topic), needs)
+                self._cleaner.call_replica(replica, self._one, tp, replica, policy, local.get(tp.topic), consumed)
             if number % SLICE == SLICE - 1:
                 await pause(self._clock)
 
     def _question(self, policies: dict[str, RetentionConfig]) -> GroupNeedsQuery:
-        """The topics with partitions led by this node whose retention depends on consumer groups."""
+        """The topics with partitions led by this node whose retention concerns groups."""
         led = {tp.topic for tp in self._replicas.leading.values()}
         by_idle: dict[int, list[str]] = {}
         for name, policy in policies.items():
@@ -97,9 +99,15 @@ class RetentionRounds:
         return sorted(by_idle.items())
 
     def _one(
-        self, replica: Replica, policy: RetentionConfig, local: RetentionConfig | None, needs: NeededOffsets
+        self,
+        tp: TopicPartition,
+        replica: Replica,
+        policy: RetentionConfig,
+        local: RetentionConfig | None,
+        groups: GroupNeeds,
     ) -> None:
         """Apply retention to one replica. `local` is the topic's local retention, if it uses tiered storage."""
+        needs = groups.needs(policy.idle_ms, tp)
         log, now_ms = replica.log, self._clock.wall_ms() - self._clock.doubt_ms()
         slow_ms = max(0, self._clock.wall_ms() - int(self._clock.wall_s() * 1000))
         pieces = pieces_of(replica, slow_ms=slow_ms)
@@ -112,6 +120,7 @@ class RetentionRounds:
         if replica.serving and cold is not None:
             start = new_start([*cold, *pieces], high, now_ms, policy, needs)
             if start > replica.log_start:
+                self.deleted_jobs.add(tp, replica.log_start, start, groups.queues(tp))
                 replica.follow_start(start)
         if replica.serving and replica.tier is not None and local is not None:
             # A timestamp in the future must not keep a file on the disk.

@@ -65,6 +65,7 @@ class Upkeep:
 
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
+        yield from self.retention.deleted_jobs.samples()
 
 
 EVERY_S, PER_TICK = 10.0, 2000

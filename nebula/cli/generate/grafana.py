@@ -120,6 +120,10 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
     Panel("Share group records in flight", "short", (
         (f"sum by (group, topic) (nebula_group_records_out{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),
     ), "Records that share group members have acquired but not yet acknowledged."),
+    Panel("Jobs deleted by retention", "short", (
+        (f"sum by (group, topic) (nebula_group_deleted_jobs_total{{{GROUP},{TOPIC}}}) or on () vector(0)",
+         "{{group}} {{topic}}"),
+    ), "Unfinished jobs that retention has deleted since the nodes started."),
 )), PanelRow("Replication", (
     Panel("Leader changes", "cps", ((_rate("nebula_raft_elections_total", "instance"), "{{instance}}"),),
           "As observed by each node. "

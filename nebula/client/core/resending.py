@@ -162,7 +162,7 @@ class Resend:
             )
 
     async def _wait_until_readable(self, transactions: ClientTransactions) -> None:
-        """Wait for the last transaction's markers. Its records are committed, so an error is no failure of the resend."""
+        """Wait for the last transaction's markers. Its records are committed, so an error is only a warning."""
         try:
             await transactions.wait_for_markers(self._deadline)
         except (CancelledByCaller, ClientClosed):

@@ -135,6 +135,8 @@ class FaultInjector:
         """The delays in progress, each with the group whose heartbeat ends it."""
         self._failed_commits: dict[str, tuple[float, dict[tuple[str, int], int]]] = {}
         """By group, when a fault last failed a commit outside a transaction, and the offsets of such commits."""
+        self._accepting_late: set[str] = set()
+        """The members of share groups that accept a finished job even after its lock has expired."""
         self.applications: list[Application] = []
         self.pending: list[PendingFault] = []
         self.injected: list[FaultEvent] = []
@@ -196,6 +198,8 @@ class FaultInjector:
             application.requests[caller.client_id or ""] = request
         if request.api == "JoinGroup":  # the member reads its records again, and commits again
             self._failed_commits.pop(request.body["group_id"], None)
+        if request.body.get("accepts_late"):
+            self._accepting_late.add(request.body["member_id"])
         if request.api == "Fetch":
             if self._shortens_fetches(caller):
                 request.body["max_wait_ms"] = min(request.body["max_wait_ms"], SHORT_FETCH_MS)
@@ -380,6 +384,9 @@ class FaultInjector:
         return request.refusal(errors.UNKNOWN_SERVER_ERROR)
 
     async def _inject_expire_lock(self, pending: PendingFault, request: ClientRequest) -> Any:
+        """`run` and Celery would accept their jobs late, and never start one twice. In production another worker has
+        started it by then. So their acknowledgement is confirmed but not applied, and they play that worker too.
+        """
         expired, member = False, request.body["member_id"]
         for topic_id, partition in request.acknowledged():
             led = request.node.broker.shares.known(ShareKey(request.body["group_id"], topic_id.hex(), partition))
@@ -389,6 +396,8 @@ class FaultInjector:
                 )
                 self._reactor.callLater(0, led.moved)  # not yet: this member could acquire the jobs again
         self._record(pending, expired)
+        if expired and member in self._accepting_late:
+            request.drop_acknowledgements()
         return await request.handle()
 
     async def _inject_fence_producer(self, pending: PendingFault, request: ClientRequest) -> Any:

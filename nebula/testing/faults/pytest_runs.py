@@ -258,7 +258,10 @@ class FaultRuns:
     def _has_injected_nothing(self, config: pytest.Config) -> bool:
         if config.getoption("collectonly") or hasattr(config, "workerinput"):
             return False
-        return not self._totals["tests"] if self._replayed else bool(self._count) and not self._totals["faults"]
+        if self._replayed:
+            return not self._totals["tests"]
+        # The option may be in `addopts`, so a selection of tests without a broker passes.
+        return bool(self._count and self._totals["tests"]) and not self._totals["faults"]
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
         if self._has_injected_nothing(session.config) and session.exitstatus == pytest.ExitCode.OK:

@@ -130,6 +130,14 @@ class ClientRequest:
                 if kinds - {AcknowledgeType.RENEW}:
                     yield bytes(topic["topic_id"]), row["partition_index"]
 
+    def drop_acknowledgements(self) -> None:
+        """Make a share request acknowledge nothing, and acquire nothing."""
+        for topic in self.body["topics"]:
+            for row in topic["partitions"]:
+                row["acknowledgement_batches"] = []
+        if "max_records" in self.body:
+            self.body.update(max_records=0, max_wait_ms=0)
+
     def contents(self) -> set[Hashable]:
         """The batches, offsets or decision in the request. Its retry has at least one of them."""
         body = self.body

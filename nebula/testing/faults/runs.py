@@ -234,7 +234,13 @@ class FaultSearch:
             ]
         outcome = f"keeps the test from ending within {run.deadline_s:g} s" if run.has_hung else "fails"
         found = f"Run {self.runs} of {self.count} with faults failed (seed {self.seed})."
-        return [f"{found} The smallest set of faults that {outcome}, and what followed:", *run.timeline()]
+        lines = [f"{found} The smallest set of faults that {outcome}, and what followed:", *run.timeline()]
+        if run.has_long_stall and not run.has_hung:
+            lines.append(
+                f"This is a stall of {run.stalls_s:g} s, so the test's own deadline may be too short. It must outlast "
+                "the stall and the clients' retries. If so, wait longer, or lower max_pause (--max-pause)."
+            )
+        return lines
 
 
 def _described(run: FaultRun) -> str:

@@ -106,24 +106,32 @@ class PositionTests(QueueTestCase):
             "OffsetCommit", 9, group_id="c", topics=[{"name": "t", "partitions": [{"committed_offset": offset}]}]
         )
 
-    def needs(self, idle_ms=100):
+    def consumed(self):
         node = self.node
         rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
-        return self.wait(Deferred.fromCoroutine(rounds.ask([(idle_ms, ["t"])]))).needs(idle_ms, TopicPartition("t", 0))
+        return self.wait(Deferred.fromCoroutine(rounds.ask([(100, ["t"])])))
+
+    def needs(self):
+        return self.consumed().needs(100, TopicPartition("t", 0))
 
     def lag(self, name):
         node = self.node
         watch = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
         return self.wait(Deferred.fromCoroutine(watch.of_group(node.groups.shard(name).groups[name], [])))
 
-    def test_both_kinds_of_group_hold_records_until_they_are_idle(self):
+    def test_a_consumer_group_holds_records_until_it_is_idle(self):
         """If this failed, retention would delete records that a live group has not consumed."""
         self.node.clock.doubt_ms = lambda: 5
-        self.reset(1)
-        self.now_ms += 1
         self.commit(2)
-        for self.now_ms, live in ((1105, 1), (1106, 2), (1107, None)):
-            self.assertEqual(self.needs(), (True, live, 1))
+        for self.now_ms, live in ((1105, 2), (1106, None)):
+            self.assertEqual(self.needs(), (True, live, 2))
+
+    def test_a_queue_holds_its_jobs_without_a_worker(self):
+        """If this failed, retention would delete the waiting jobs of a queue whose workers are down for long."""
+        self.reset(1, spans=pack_spans([StoredSpan(2, 3, RecordState.ACKNOWLEDGED, 1)]))
+        self.now_ms += 10**10
+        self.assertEqual(self.needs(), (True, 1, 1))
+        self.assertEqual(self.consumed().queues(TopicPartition("t", 0)), [("g", 1, 1)])
 
     def test_an_unreachable_coordinator_makes_the_result_unknown(self):
         """If this failed, retention would overlook the groups of a node that is down."""

@@ -168,6 +168,8 @@ class VerdictTests(AssessmentCase):
             self.assertEqual((self.outcome()[0], self.text[: len(text)]), (status, text))
         self.report("n2", minor_troubles=[problem("file_system")])
         self.assertEqual((self.outcome()[0], self.text[:13]), ("ok", "A file_system"))
+        self.report("n2", minor_troubles=[], lost_jobs=[problem("lost_jobs")])
+        self.assertEqual(self.outcome()[0], "ok")
 
     def test_problems_beside_a_missing_node(self):
         """If this failed, a warning would hide that a node is down, or that partitions accept no writes."""

@@ -76,7 +76,7 @@ class ProblemKindTests(SynchronousTestCase):
         )
         blocked = Mock(key=Mock(group="jobs"), settings=Mock(most_out=1))
         self.assertEqual(self.found(blocked_dead_letters=listing(blocked)), ["dead_letter jobs warn"])
-        self.assertEqual(len(self.found(lost_jobs=listing(("jobs", 1)))), 1)
+        self.assertEqual(self.found(lost_jobs=listing(("jobs", 1))), ["lost_jobs jobs warn"])
 
     def test_stalls(self):
         """If this failed, a stalled event loop or group would go unreported, or a short pause would be reported."""
@@ -88,6 +88,12 @@ class ProblemKindTests(SynchronousTestCase):
                 self.found(shards=listing(shard), rows=listing(PartitionLag("billing", "orders", 0, 1, 2, seconds))),
                 expected,
             )
+
+    def test_the_group_of_a_resend_is_not_stalled(self):
+        """If this failed, `doctor` would advise deleting the group, after which a resend repeats all letters."""
+        shard = Mock(groups={"t-dead-resent": Mock(members={}, since_ms=0, offsets={})})
+        lag = PartitionLag("t-dead-resent", "t-dead", 0, 1, 2, UNREAD_S)
+        self.assertEqual(self.found(shards=listing(shard), rows=listing(lag)), [])
 
     def test_problems_of_other_parts(self):
         """If this failed, the faults of disks, mirrors and tiers would not reach `doctor`, or one kind would crowd out

@@ -90,7 +90,7 @@ class UpkeepNode(DatedNode):
         super().__init__()
         self.needed = NeededOffsets(True)
         """The response of the groups' coordinators, for each topic that they are asked about."""
-        self.question = []
+        self.question, self.positions = [], []
         self.upkeep = Upkeep(
             self,
             JobsAtTurnEnd(self.turns),
@@ -106,6 +106,9 @@ class UpkeepNode(DatedNode):
 
     def needs(self, idle_ms, tp):
         return self.needed if tp.topic in dict(self.question).get(idle_ms, ()) else NeededOffsets(True)
+
+    def queues(self, tp):
+        return self.positions if any(tp.topic in names for _idle_ms, names in self.question) else []
 
     def maintain(self, seconds=1, current=True):
         self.clock.advance(seconds)

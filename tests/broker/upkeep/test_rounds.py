@@ -8,6 +8,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep import retention, upkeep
+from nebula.broker.upkeep.deleted_jobs import REPORTED_S, QueuePosition
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.topics import COORDINATED
@@ -77,6 +78,31 @@ class RetentionTests(SynchronousTestCase):
             (NeededOffsets(True, 6, 0), 4),
         ):
             self.assertEqual(self.start_after_a_round(), start)
+
+    def deleted_jobs(self):
+        return {labels: count for name, labels, count in self.node.upkeep.samples() if name.endswith("deleted_jobs")}
+
+    def test_jobs_beyond_the_size_limit_are_reported(self):
+        """If this failed, a queue would lose waiting jobs unnoticed, or finished ones would be reported as lost."""
+        problems = self.node.upkeep.retention.deleted_jobs.problems
+        self.node.needed = NeededOffsets(True, 0, 0)
+        self.node.positions = [QueuePosition(*each) for each in (("idle", 0, 1), ("long job", 1, 4), ("done", 4, 0))]
+        self.assertEqual((self.start_after_a_round(), self.deleted_jobs(), [*problems()]), (0, {}, []))
+        self.node.configure(nebula_retention_group_bytes="0")
+        self.assertEqual(self.start_after_a_round(), 4)
+        self.assertEqual(self.deleted_jobs(), {("idle", "t"): 3, ("long job", "t"): 1})
+        self.node.now_ms += 1
+        self.assertEqual(self.start_after_a_round(), 6)
+        self.assertEqual(self.deleted_jobs(), {("idle", "t"): 5, ("long job", "t"): 3, ("done", "t"): 2})
+        self.assertIn("5 unfinished jobs of share group idle from t", [*problems()][-1]["text"])
+        self.node.clock.advance(REPORTED_S)
+        self.assertEqual(([*problems()], len(self.deleted_jobs())), ([], 3))
+
+    def test_jobs_that_do_not_hold_retention_back_are_reported(self):
+        """If this failed, a topic with nebula.retention.groups=false would lose jobs unnoticed."""
+        self.node.configure(nebula_retention_groups="false")
+        self.node.needed, self.node.positions = NeededOffsets(True, 0, 0), [QueuePosition("g", 0, 0)]
+        self.assertEqual((self.start_after_a_round(), self.deleted_jobs()), (4, {("g", "t"): 4}))
 
     def test_the_question_to_coordinators(self):
         """If this failed, coordinators would be asked about topics whose retention does not depend on them."""

@@ -289,6 +289,13 @@ class GroupTests(InjectorCase):
         again = self.wait(acquire)[0]
         self.assertEqual((again["first_offset"], again["delivery_count"], self.missed()), (job, 2, []))
 
+        # A member that would accept the job late is told that it has succeeded, and gets the job again all the same.
+        self.expire_lock("s")
+        fetch = {"max_records": 1, "batch_size": 1, "max_bytes": 1 << 20, "accepts_late": True}
+        self.assertEqual(error_in(ask("ShareFetch", AcknowledgeType.ACCEPT, **fetch)), NONE)
+        again = self.wait(acquire)[0]
+        self.assertEqual((again["first_offset"], again["delivery_count"], self.missed()), (job, 3, []))
+
     def test_abandoned_offsets_accumulate_for_their_group(self):
         """If this failed, a wait would hang after a second failed commit, or end early for another group."""
         for partition, offset in ((0, 1), (1, 5), (0, 2)):

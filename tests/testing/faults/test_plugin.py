@@ -144,6 +144,7 @@ class PluginTests(SynchronousTestCase):
         self.assertIn("2 faults injected in 2 runs", self.run_samples("correct", ExitCode.OK, "--nebula-faults=2"))
         printed = self.run_samples("idle", ExitCode.TESTS_FAILED, "--nebula-faults=1")
         self.assertRegex(printed, "(?s)no fault applied to its requests.*none applied to a passing test")
+        self.assertIn("0 faults injected in 0 runs", self.run_samples("unrelated", ExitCode.OK, "--nebula-faults=1"))
         self.run_samples("missing", ExitCode.NO_TESTS_COLLECTED, "--nebula-faults=1")
         self.run_samples("idle", ExitCode.OK, "--nebula-faults=1", "--collect-only")
         pytest_runs.limit_exit.assert_not_called()

@@ -9,7 +9,7 @@ from nebula.testing.faults.injector import PendingFault
 from nebula.testing.faults.kinds import FaultEvent, FaultNotInjected, FaultTarget, ordinal
 from nebula.testing.faults.pytest_runs import _is_wrong_result
 from nebula.testing.faults.requests import has_error
-from nebula.testing.faults.runs import MAX_EFFECTS, FaultRun, calls_of
+from nebula.testing.faults.runs import MAX_EFFECTS, FaultRun, FaultSearch, calls_of
 from nebula.testing.faults.search import FaultDraw, FaultSelection, parse_faults
 from nebula.testing.faults.traffic import Effect, RunTraffic, SeenRequest
 from nebula.wire import errors
@@ -66,6 +66,18 @@ class RunTests(SynchronousTestCase):
             self.assertEqual(FaultRun(**run).has_failed, not is_excused)
             for change in ({"drawn": []}, {"injected": []}, {"is_reported_error": False}, {"has_hung": True}):
                 self.assertTrue(FaultRun(**run | change).has_failed, change)
+
+    def test_a_long_stall_may_outlast_the_deadline_of_a_test(self):
+        """If this failed, a user would look for a bug in a correct application, or be told to wait for a real one."""
+        for call, has_hung, is_named in (
+            ('pause(7, "t")', 0, True),
+            ('pause(7, "t")', 1, False),
+            ('lose_ack("t")', 0, False),
+        ):
+            faults = parse_faults(call)
+            run = FaultRun(faults, injected=events(faults), has_hung=has_hung)
+            last = FaultSearch(None, 1, 0, FaultSelection()).explain(run)[-1]
+            self.assertEqual("own deadline may be too short" in last, is_named)
 
     def test_stalls_extend_the_deadline(self):
         """If this failed, a pause would count as a hang."""
