@@ -431,7 +431,7 @@ class WorkerMethods(SchemaMethods):
 
         if not core.cluster.metadata.partitions(topic):
             try:
-                await self._ask(create, None)
+                await checked(self)._ask(create, None)
             except ClientError as failed:  # publishing gives the reason for a refusal
                 if is_outage(failed):
                     raise

@@ -21,7 +21,7 @@ from nebula.errors import (
     TransactionMisuse,
 )
 from nebula.errors.client import ClientError
-from nebula.records.letters import LETTER_BYTES
+from nebula.records.letters import LETTER_BYTES, LETTERS_ALLOWED
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
@@ -173,14 +173,29 @@ class AttemptTests(GroupCase):
 
 class LetterTests(GroupCase):
     def test_content_and_topic(self):
-        """If this failed, a letter could not be sent back, or the largest record would not fit its topic."""
+        """If this failed, a letter could not be sent back, or an existing topic would be created again."""
         self.result(self.work(raising(KeyError("x"))))
         (letter,) = self.stored("stars-dead")
         facts = {"topic": b"stars", "partition": b"0", "offset": b"0", "timestamp": b"7", "group": b"g"}
         expected = [("own", b"header"), *((f"dead.{name}", fact) for name, fact in facts.items())]
         self.assertEqual((letter.key, letter.value, list(letter.headers[:6])), (b"k", b"0", expected))
-        configs = self.sent(apis.CREATE_TOPICS)[0]["topics"][0]["configs"]
-        self.assertIn({"name": "max.message.bytes", "value": str(50_000 + LETTER_BYTES)}, configs)
+        self.assertEqual(self.sent(apis.CREATE_TOPICS), [])
+
+    def test_a_missing_topic_keeps_its_letters(self):
+        """If this failed, letters would expire, the largest would not fit, or Kafka would refuse their topic."""
+
+        def create(_body):
+            self.world.topic("failed")
+            return one_row(errors.NONE)
+
+        self.respond(apis.CREATE_TOPICS, one_row(errors.INVALID_CONFIG), create)
+        self.result(self.work(raising(KeyError("x")), dead_letter_topic="failed"))
+        sent = [
+            {row["name"]: row["value"] for row in each["topics"][0]["configs"]}
+            for each in self.sent(apis.CREATE_TOPICS)
+        ]
+        configs = {"retention.ms": "-1", "max.message.bytes": str(50_000 + LETTER_BYTES)}
+        self.assertEqual((sent, self.values("failed")), ([configs | {LETTERS_ALLOWED: "true"}, configs], [b"0"]))
 
     def test_letter_that_is_too_large(self):
         """If this failed, a traceback would stop the worker, or a record would be committed without its letter."""
