@@ -63,7 +63,7 @@ wine: $(VENV)/with-dev  ## run the client and the CLI with Python for Windows, u
 release: $(VENV)/with-dev test-full  ## run all tiers, build the packages of a release in dist, and test them
 	$(BIN)/python -m tests.system.packaging.release
 
-manual: $(VENV)/with-dev  ## build the manual in build/docs
+manual: $(VENV)/with-manual  ## build the manual in build/docs
 	$(BIN)/sphinx-build -W docs build/docs
 
 reference: $(VENV)/with-server  ## regenerate the manual's reference pages and the types of Kafka's messages
@@ -84,4 +84,5 @@ $(VENV)/with-%: pyproject.toml setup.cfg tests/constraints.txt
 	touch $@ $(addprefix $(VENV)/with-,$(INCLUDED_$*))
 INCLUDED_test = server
 INCLUDED_check = server test
-INCLUDED_dev = server test check
+INCLUDED_manual = server
+INCLUDED_dev = server test check manual

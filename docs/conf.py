@@ -41,6 +41,14 @@ def themed_images(_app, _page, source: list[str]) -> None:
     source[0] = PICTURE.sub(images, source[0])
 
 
+def include_changelog(app, page: str, source: list[str]) -> None:
+    """Replace the page `changelog`, which only links to the changelog for readers on a Git host, with the changelog."""
+    if page == "changelog":
+        path = Path(__file__).parent.parent / "CHANGELOG.md"
+        app.env.note_dependency(str(path))
+        source[0] = path.read_text(encoding="utf-8").replace("](docs/", "](")
+
+
 def raises_apart(_app, _what, _name, _object, _options, lines: list[str]) -> None:
     """Sphinx sees ``:raises X:`` only where a paragraph begins; the docstrings also have it after a sentence."""
     text = re.sub(r"(?<=\S)\s+:raises ", "\n\n:raises ", "\n".join(lines))
@@ -50,4 +58,5 @@ def raises_apart(_app, _what, _name, _object, _options, lines: list[str]) -> Non
 def setup(app) -> None:
     """Register the hooks with Sphinx."""
     app.connect("source-read", themed_images)
+    app.connect("source-read", include_changelog)
     app.connect("autodoc-process-docstring", raises_apart)

@@ -16,10 +16,7 @@ list. `peers` may also be a TOML table with lines such as `n2 = "127.0.0.1:5002"
 
 If a value is invalid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` validates a file.
 [Deprecated names](glossary.md#deprecated-names) still work. This page is generated from the code
-(`python -m nebula.cli.settings_reference`).
-
-| TOML key | Flag | Variable | Default | Range | Description |
-|---|---|---|---|---|---|
+(`python -m nebula.cli.settings_reference`). Each heading is a setting's TOML key.
 """  # noqa: E501
 
 
@@ -53,20 +50,24 @@ def with_deprecated_names(current: list[dict[str, Any]]) -> list[dict[str, Any]]
 
 
 def page() -> str:
-    return HEAD + "".join(map(_row, rows()))
+    return HEAD + "".join(map(_section, rows()))
 
 
-def _row(row: dict[str, Any]) -> str:
+def _section(row: dict[str, Any]) -> str:
+    """A setting's section of the page. A table with all these facts would be too wide for the site."""
     default = row["default"]
     if isinstance(default, tuple):
         default = " ".join(default)
     elif isinstance(default, bool):
         default = str(default).lower()
-    names = (
-        f"`{each}`" if each not in (None, "") else "" for each in (row["key"], row["flag"], row["variable"], default)
-    )
-    bounds = f"{row['from']:,.10g} to {row['to']:,.10g}" if row["to"] else ""
-    return f"| {' | '.join((*names, bounds, row['meaning']))} |\n"
+    facts = [
+        f"{label}: `{value}`."
+        for label, value in (("Default", default), ("Flag", row["flag"]), ("Variable", row["variable"]))
+        if value not in (None, "")
+    ]
+    if row["to"]:
+        facts.insert(0, f"Range: {row['from']:,.10g} to {row['to']:,.10g}.")
+    return f"\n## `{row['key']}`\n\n{row['meaning']}\n\n{' '.join(facts)}\n"
 
 
 if __name__ == "__main__":

@@ -86,9 +86,11 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
     """A client of a Nebula or Kafka cluster.
 
     The client finds leaders by itself, asks another node when one is dead, and retries until a call's timeout. A record
-    is stored once, or an error is raised. Keys and values are str (stored as UTF-8), bytes or None. Every call takes
-    `timeout` in seconds. When it expires, the call raises `nebula.errors.TimedOut`, or the error of the last attempt.
-    Cancelling the future of `publish_later` does not stop its record.
+    is stored once, or an error is raised. Keys and values are str (stored as UTF-8), bytes or None. A value can also be
+    a dict, list, dataclass or pydantic model, which is stored as JSON.
+
+    Every call takes `timeout` in seconds. When it expires, the call raises `nebula.errors.TimedOut`, or the error of
+    the last attempt. Cancelling the future of `publish_later` does not stop its record.
 
     ::
 

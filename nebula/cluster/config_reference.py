@@ -14,10 +14,10 @@ Set a topic's configs when you create it, or later with `nebula topic alter TOPI
 `nebula` command accepts units, as in `retention.ms=3d`. Changes take effect immediately, without a restart.
 
 If a topic does not set a config, the cluster default applies (`kafka-configs --entity-type brokers --entity-default --alter`). Without a
-cluster default, the default in the table applies. DescribeConfigs reports the source of each value.
+cluster default, the default on this page applies. DescribeConfigs reports the source of each value.
 
 An unknown name is rejected, and the error suggests the closest known name. Some of Kafka's configs are accepted but have no effect, as
-noted in the tables. This page is generated from the code (`python -m nebula.cluster.config_reference`).
+their descriptions say. This page is generated from the code (`python -m nebula.cluster.config_reference`).
 
 ## Topic configs
 
@@ -50,6 +50,8 @@ groups, and `share.` to share groups. You can set them before the group exists, 
 
 """  # noqa: E501
 ALL_GROUPS = """
+## Cluster defaults of share groups
+
 Each `share.` config has a cluster default, and some have cluster-wide limits. Set them with `nebula group alter --defaults`, using these
 names without the prefix `group.`: """  # noqa: E501
 STATIC = """
@@ -68,15 +70,15 @@ def page() -> str:
     rows = "".join(f"| `{broker}` | `{topic}` |\n" for broker, topic in sorted(TOPIC_NAMES.items()))
     return (
         HEAD
-        + _table(DEFINITIONS)
+        + _sections(DEFINITIONS)
         + CLUSTER
         + rows
         + ALONE
-        + _table(CLUSTER_ALONE)
+        + _sections(CLUSTER_ALONE)
         + ONE_BROKER
-        + _table(BROKER)
+        + _sections(BROKER)
         + ONE_GROUP
-        + _table(GROUPS)
+        + _sections(GROUPS)
         + ALL_GROUPS
         + _words(f"`{name}`" for name in SHARE_DEFAULTS)
         + ".\n"
@@ -84,15 +86,15 @@ def page() -> str:
     )
 
 
-def _table(definitions: Mapping[str, Definition]) -> str:
-    head = "| Name | Type | Default | Valid values | Description |\n|---|---|---|---|---|\n"
-    return head + "".join(_row(definition) for _name, definition in sorted(definitions.items()))
+def _sections(definitions: Mapping[str, Definition]) -> str:
+    """A section for each config. A table with all their facts would be too wide for the site."""
+    return "\n".join(_section(definition) for _name, definition in sorted(definitions.items()))
 
 
-def _row(definition: Definition) -> str:
+def _section(definition: Definition) -> str:
     default = f"`{definition.default}`" if definition.default else "empty"
-    cells = (f"`{definition.name}`", definition.type, default, _values(definition), definition.doc)
-    return f"| {' | '.join(cells)} |\n"
+    facts = f"Type: {definition.type}. Default: {default}. Valid values: {_values(definition)}."
+    return f"### `{definition.name}`\n\n{definition.doc}\n\n{facts}\n"
 
 
 def _values(definition: Definition) -> str:

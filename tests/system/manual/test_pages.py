@@ -10,6 +10,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from generators import files
+from nebula.client import NebulaClient
 from tests.support import ROOT
 
 TIER = "quick"
@@ -55,6 +56,12 @@ class GitHostTests(SynchronousTestCase):
         Only the site's index may have them."""
         with_directives = [page.name for page in PAGES if re.search(r"^```\{", page.read_text(encoding="utf-8"), re.M)]
         self.assertEqual(with_directives, ["index.md"])
+
+    def test_client_reference(self) -> None:
+        """If this failed, the reference would lack a method of the client: list it under its task in `docs/api`."""
+        text = "".join(page.read_text(encoding="utf-8") for page in DOCS.glob("api/*.md"))
+        listed = re.findall(r"automethod:: NebulaClient\.(\w+)", text)
+        self.assertEqual(sorted(listed), [name for name in dir(NebulaClient) if not name.startswith("_")])
 
     def test_generated_pages(self) -> None:
         """If this failed, the types of messages, or the pages of commands, errors, metrics or the console's API,
