@@ -33,6 +33,9 @@ FOREIGN = re.compile(
     r"|allow\.auto\.create\.topics|allow\.everyone\.if\.no\.acl\.found|default\.api\.timeout\.ms"
     r"|group\.remote\.assignor|max\.request\.size|share\.acquire\.mode|ssl_cafile|MSG_SIZE_TOO_LARGE"
     r"|(broker|task|worker|result|control|event)_\w+|autoretry_for|reject_on_worker_lost|visibility_timeout"  # Celery
+    r"|(auto\.commit|max\.poll)\.interval\.ms|(delivery|request)\.timeout\.ms|fetch\.max\.wait\.ms"
+    r"|max\.partition\.fetch\.bytes|partition\.assignment\.strategy|replica\.selector\.class"
+    r"|exactly\.once\.source\.support|exactly_once_v2|shop\.public\.orders|wal_level"  # Connect, Streams and Debezium
     r"|check_durable|id_1|read_csv"  # a function of the tests, a column and a function of DuckDB
 )
 """Names that belong to other programs."""

@@ -72,6 +72,15 @@ IN_A_HEADING = {
     "sizing": "performance.md",
     "tiered storage": "tiered-storage.md",
     "ZooKeeper": "kafka-terms.md",
+    "assignment strategies": "groups.md",
+    "batching": "client-configs.md",
+    "change data capture": "connect.md",
+    "consumer configs": "client-configs.md",
+    "data centers": "operations.md",
+    "fetching from followers": "operations.md",
+    "headers": "client-configs.md",
+    "partitioner": "client-configs.md",
+    "stream processing": "connect.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 
@@ -124,6 +133,16 @@ IN_THE_TEXT = {
     "KIP-890": "transactions.md",
     "segment": "retention.md",
     "tombstone": "retention.md",
+    "auto.offset.reset": "client-configs.md",
+    "configuration providers": "kafka-terms.md",
+    "cooperative": "groups.md",
+    "Debezium": "connect.md",
+    "Flink": "connect.md",
+    "interceptors": "client-configs.md",
+    "internal topics": "concepts.md",
+    "message format": "kafka-terms.md",
+    "stretch cluster": "operations.md",
+    "zero-copy": "kafka-terms.md",
 }
 """Terms that a page defines or reports, without a section of their own."""
 
