@@ -28,7 +28,17 @@ from tests.support import ROOT
 
 DOCS, NEBULA, TESTS = ROOT / "docs", ROOT / "nebula", ROOT / "tests"
 
-NOT_MODULES = {*DEFINITIONS, *CLUSTER, *GROUPS, *SUPPORTED, *OWN_HEADERS, DELIVERY_ID, RECEIPT}
+NOT_MODULES = {
+    *DEFINITIONS,
+    *CLUSTER,
+    *GROUPS,
+    *SUPPORTED,
+    *OWN_HEADERS,
+    DELIVERY_ID,
+    RECEIPT,
+    "client.id",
+    "client.rack",
+}
 KINDS = "|".join(set(re.findall(r"^### (.+) rule \d", (DOCS / "rules.md").read_text(), re.M)))
 NUMBERS = r"(\d+(?:(?:, | and | to |-|–)\d+)*)"
 RULE = re.compile(rf"\b(?:({KINDS}) )?rules? {NUMBERS}(?: of `([^`]+)`)?", re.I)
