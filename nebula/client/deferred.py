@@ -18,9 +18,13 @@ from weakref import WeakSet
 
 from twisted.internet.base import ReactorBase
 from twisted.internet.defer import CancelledError, Deferred, fail
-from twisted.internet.endpoints import HostnameEndpoint, wrapClientTLS
 from twisted.internet.error import DNSLookupError, TimeoutError
-from twisted.internet.interfaces import IDelayedCall, IOpenSSLClientConnectionCreator, ITCPTransport
+from twisted.internet.interfaces import (
+    IDelayedCall,
+    ISSLTransport,
+    IStreamClientEndpoint,
+    ITCPTransport,
+)
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThreadPool
@@ -47,10 +51,21 @@ from nebula.client.core.loop import Loop, Promise
 from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import check_integer, invalid_argument
+from nebula.client.endpoints import BrokerEndpoints
+from nebula.client.endpoints import TLSCreator as TLSCreator
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster
 from nebula.client.session import STOPPED_S
-from nebula.errors.client import ClientError, ConnectionLost, ConnectTimeout, MadeBeforeFork, NameNotResolved
+from nebula.errors.client import (
+    ClientError,
+    ConnectionLost,
+    ConnectTimeout,
+    DeliveryUnknown,
+    InvalidArgument,
+    MadeBeforeFork,
+    NameNotResolved,
+)
+from nebula.errors.words import format_count
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
@@ -173,7 +188,7 @@ class Client(
     def __init__(
         self,
         reactor: Any,
-        brokers: Brokers | None = None,
+        brokers: Brokers | IStreamClientEndpoint | Iterable[IStreamClientEndpoint] | None = None,
         port: int | None = None,
         seeds: Iterable[tuple[str, int]] = (),
         *,
@@ -182,13 +197,16 @@ class Client(
     ) -> None:
         """Create a client; it connects at its first call. The arguments are those of `NebulaClient`, and also:
 
+        :param brokers: also Twisted endpoints, or their descriptions, such as "tls:broker.example.org:7001".
         :param tls: returns the TLS options for a host's name, as `twisted.internet.ssl.optionsForClientTLS` does.
         """
         if tls is not None and not callable(tls):
             raise invalid_argument(
                 "tls", tls, "a function that returns the TLS options for a host name, such as optionsForClientTLS"
             )
-        self._host = ReactorHost(reactor, *cluster(brokers, port, seeds, dict(settings)), tls)
+        endpoints = BrokerEndpoints(reactor, tls)
+        addresses, known = cluster(endpoints.to_addresses(brokers), port, seeds, dict(settings))
+        self._host = ReactorHost(reactor, addresses, known, endpoints)
 
     @implemented_by(_publish_later)
     def publish_later(self) -> None: ...  # type: ignore[override]
@@ -200,9 +218,6 @@ class Client(
 
 
 # Runs the core on a Twisted reactor, and gives it sockets and a clock.
-
-TLSCreator = Callable[[str], IOpenSSLClientConnectionCreator]
-"""Returns the TLS options for a host's name, as `twisted.internet.ssl.optionsForClientTLS` does."""
 
 
 def _treat_hangup_as_termination() -> None:
@@ -218,14 +233,16 @@ class ReactorHost(ClientHost):
     log = Logger()
     holds_back = False
 
-    def __init__(self, reactor: Any, addresses: Sequence[Address], settings: Settings, tls: TLSCreator | None) -> None:
+    def __init__(
+        self, reactor: Any, addresses: Sequence[Address], settings: Settings, endpoints: BrokerEndpoints
+    ) -> None:
         self.reactor = reactor
         self._clock = clock_of(reactor)
         self.loop = Loop(self._clock())
         self.loop.new_lock = threading.Lock  # there is one thread, but a lock is faster than the default
-        self.loop.on_error = lambda error: self.log.error("a bug in the client: {error}", error=error, exc_info=error)
-        self._tls = tls
-        self.secure = tls is not None
+        self.loop.on_error = lambda error: self.log.failure("a bug in the client: {error}", Failure(error), error=error)
+        self.endpoints = endpoints
+        self.secure = endpoints.has_tls
         self._watched = (
             Watched(lambda: reactor.callFromThread(self._overdue)) if self._clock is time.monotonic else None
         )
@@ -235,10 +252,12 @@ class ReactorHost(ClientHost):
         self._stopped = False
         self._ending = False
         """Whether the reactor is about to stop, as after SIGTERM."""
+        self._preparing: Deferred[None] | None = None
+        """The work for which the reactor's shutdown waits."""
         self._process = 0
         """Id of the process that has made connections; 0 before there are any."""
-        self._trigger: Any = None
-        """The reactor's shutdown trigger for this client."""
+        self._triggers: dict[str, Any] | None = None
+        """The reactor's shutdown triggers for this client that have not run, by phase. None before the first call."""
         self.core = Core(self.loop, self, self, addresses, settings)
         if self._watched is not None:  # a reactor of tests does the same in every process
             self.core.cluster.name_process(socket.gethostname(), os.getpid())
@@ -248,16 +267,28 @@ class ReactorHost(ClientHost):
     @property
     def live(self) -> ReactorHost:
         self.update_clock()
-        if self._trigger is None:
+        if self._triggers is None:
             self.delay_exit()
         return self
 
     def delay_exit(self) -> None:
-        if self._trigger is None:
-            add = getattr(self.reactor, "addSystemEventTrigger", None)
-            self._trigger = add("before", "shutdown", self._reactor_stops) if add is not None else ()
+        if self._triggers is None:
+            self._triggers = {}
+            if (add := getattr(self.reactor, "addSystemEventTrigger", None)) is not None:
+                self._triggers["before"] = add("before", "shutdown", self._reactor_stops)
+                self._triggers["during"] = add("during", "shutdown", self._reactor_stopped)
             if self._watched is not None:
                 _treat_hangup_as_termination()
+
+    def ignore_shutdown(self) -> None:
+        """Leave it to a service to close this client, which still does so if the reactor ends."""
+        self.delay_exit()
+        self._remove_trigger("before")
+
+    def _remove_trigger(self, phase: str) -> None:
+        if self._triggers and (trigger := self._triggers.pop(phase, None)):
+            with suppress(ValueError):  # it runs now
+                self.reactor.removeSystemEventTrigger(trigger)
 
     def schedule(self, act: Callable[..., object], *args: Any) -> None:
         act(*args)
@@ -306,21 +337,37 @@ class ReactorHost(ClientHost):
             self._stop()
 
     def _reactor_stops(self) -> Deferred[None]:
-        async def end() -> None:
-            await self.shut(STOPPED_S + max((each.options.stop_timeout for each in self.core.feeds), default=0.0))
-            for _turn in range(
-                2
-            ):  # lets the reactor send what callbacks have just written, such as a web server's last responses
+        """Finish the work in progress. The client stays open, because twistd stops its services at the same time."""
+
+        async def finish() -> None:
+            patience = STOPPED_S + max((each.options.stop_timeout for each in self.core.feeds), default=0.0)
+            self._preparing = _started(self.run(self.core.prepare_for_exit, patience))
+            with suppress(CancelledError):
+                await self._preparing
+            for _turn in range(2):  # the reactor sends what callbacks have written, such as a web server's responses
                 await self.sleep(0)
 
         self._ending = True
-        return Deferred.fromCoroutine(end())
+        if self._triggers:
+            self._triggers.pop("before", None)
+        return Deferred.fromCoroutine(finish())
+
+    def _reactor_stopped(self) -> None:
+        """Close the client, now that all services have stopped. Calls that still wait fail with `ClientClosed`."""
+        self._ending = True
+        self.core.close()
+        self._stop()
+        self.turn()
+        if self.core.left:
+            lost = format_count(self.core.left, "record")
+            error = DeliveryUnknown(f"the reactor stopped before the acknowledgement of {lost}")
+            self.log.failure("{error.text}", Failure(error), error=error)
 
     # The core's `Network` and `Environment` interfaces.
 
     def connect(self, address: Address, receiver: Receiver, timeout_s: float) -> ReactorLink:
         self._process = os.getpid()
-        return ReactorLink(self, address, receiver, timeout_s, self._tls)
+        return ReactorLink(self, address, receiver, timeout_s)
 
     def wall_ms(self) -> int:
         return int(time.time() * 1000)
@@ -377,11 +424,12 @@ class ReactorHost(ClientHost):
 
     def _stop(self) -> None:
         """Stop scheduling the core's loop."""
-        trigger, self._trigger = self._trigger, ()
-        if trigger:
-            with suppress(ValueError, TypeError):  # it has run: the reactor stops
-                self.reactor.removeSystemEventTrigger(trigger)
+        self._remove_trigger("before")
+        self._remove_trigger("during")
+        self._triggers = {}
         self._stopped = True
+        if self._preparing is not None:
+            self._preparing.cancel()  # a service has closed the client, so the core's timers no longer run
         if self._due is not None:
             self._due.cancel()
             self._due = None
@@ -427,21 +475,16 @@ def _fire(deferred: Deferred[T], promise: Promise[T]) -> None:
 class ReactorLink:
     """The core's connection over a Twisted endpoint."""
 
-    def __init__(
-        self, turns: ReactorHost, address: Address, receiver: Receiver, timeout_s: float, tls: TLSCreator | None
-    ) -> None:
+    def __init__(self, turns: ReactorHost, address: Address, receiver: Receiver, timeout_s: float) -> None:
         self._turns = turns
         self._address = address
         self._receiver: Receiver | None = receiver
-        self._tls = tls is not None
+        self._tls = turns.secure
         self._heard = False
         self._transport: Any = None
-        endpoint: Any = HostnameEndpoint(turns.reactor, address.host, address.port, timeout=timeout_s)
-        if tls is not None:
-            endpoint = wrapClientTLS(tls(address.host), endpoint, turns.reactor)  # the default is the global reactor
         factory = Factory.forProtocol(lambda: LinkProtocol(self))
         factory.noisy = False
-        self._connecting: Deferred[Any] | None = endpoint.connect(factory)
+        self._connecting: Deferred[Any] | None = turns.endpoints.connect(address, factory, timeout_s)
         # Even an immediate failure is reported asynchronously, as `Network` promises.
         self._connecting.addErrback(lambda why: turns.reactor.callLater(0, self.lost, why))
 
@@ -450,11 +493,20 @@ class ReactorLink:
         if self._receiver is None:
             transport.abortConnection()
             return
+        try:
+            self._turns.endpoints.check_tls(self._address, ISSLTransport.providedBy(transport))
+        except InvalidArgument as error:
+            self._turns.reactor.callLater(0, self._refuse, transport, error)
+            return
         self._transport = transport
         if ITCPTransport.providedBy(transport):
             transport.setTcpNoDelay(True)
         # Not from within this call: a connection may be made before `connect` has returned.
         self._turns.reactor.callLater(0, self._notify_opened)
+
+    def _refuse(self, transport: Any, error: ClientError) -> None:
+        self.lost(Failure(error))
+        transport.abortConnection()
 
     def _notify_opened(self) -> None:
         if self._receiver is not None:
@@ -478,6 +530,8 @@ class ReactorLink:
 
     def _cause(self, why: Failure) -> ClientError:
         error: Any = why.value
+        if isinstance(error, InvalidArgument):
+            return error
         if isinstance(error, DNSLookupError):
             return NameNotResolved(f"{self._address.host!r} could not be resolved")
         if isinstance(error, TimeoutError):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import threading
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -175,14 +176,28 @@ def _check_names(more: Iterable[str]) -> None:
             raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, names, OF_CLIENT)}")
 
 
+def _event_of(deferred: Any) -> threading.Event:
+    """An event that is set when a Deferred fires or fails. The Deferred keeps its result."""
+    fired = threading.Event()
+
+    def set_event(result: object) -> object:
+        fired.set()
+        return result
+
+    deferred.addBoth(set_event)
+    return fired
+
+
 def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> FeedOptions:
     """Validate how the arguments of `run` fit together."""
     if not given.auto_commit:
         raise invalid_argument(
             "auto_commit", False, "omitted: a worker commits the records that its handler has finished"
         )
+    if callable(getattr(stop, "addBoth", None)):
+        stop = _event_of(stop)
     if stop is not None and not callable(getattr(stop, "is_set", None)):
-        raise invalid_argument("stop", stop, "a threading.Event or an asyncio.Event")
+        raise invalid_argument("stop", stop, "a threading.Event, an asyncio.Event or a Deferred")
     if given.protocol == "share" and order not in ("auto", None):
         raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
     if order == "auto":
@@ -481,7 +496,7 @@ class WorkerMethods(SchemaMethods):
         :param pause: seconds before the second attempt; doubled before each further one while it is below 30 s.
         :param dead_letter_topic: by default the record's topic plus "-dead".
         :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
-        :param stop: a `threading.Event` or `asyncio.Event` that stops the worker when it is set.
+        :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
         :param stop_timeout: the maximum seconds that a stop waits for running handlers.
         :param timeout: stop after this many seconds without a record; None: never.
         :param time_limit: the seconds after which an attempt fails with TimeoutError. A task is cancelled; a thread

@@ -12,6 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core import apis
 from nebula.client.deferred import Client, ReactorHost
+from nebula.client.endpoints import BrokerEndpoints
 from nebula.records.record import build_batch, read_records
 from tests.client.world import World
 
@@ -43,7 +44,9 @@ class SimulatedHost(ReactorHost):
     """The host of a world's core. The world runs the loop."""
 
     def __init__(self, world):
-        super().__init__(SimpleNamespace(seconds=lambda: world.loop.now), [], world.core.settings, None)
+        super().__init__(
+            SimpleNamespace(seconds=lambda: world.loop.now), [], world.core.settings, BrokerEndpoints(None, None)
+        )
         self.loop, self.core = world.loop, world.core
 
     def soon(self):

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from twisted.internet import defer
+from twisted.internet.endpoints import TCP4ClientEndpoint, wrapClientTLS
 from twisted.internet.ssl import Certificate, optionsForClientTLS
 from twisted.internet.task import deferLater
 from twisted.trial.unittest import TestCase
@@ -135,6 +136,13 @@ class DeferredTests(DeferredCase):
         client = Client(reactor, *server.address, tls=trusting)
         self.addCleanup(client.close)
         self.assertEqual((await client.publish("stars", "k", "v", partition=0))["offset"], 0)
+        host, port = server.address
+        for described in (
+            Client(reactor, f"tls:{host}:{port}:trustRoots={os.path.dirname(pem.name)}"),
+            Client(reactor, wrapClientTLS(trusting(host), TCP4ClientEndpoint(reactor, host, port)), tls=trusting),
+        ):
+            self.addCleanup(described.close)
+            await described.publish("stars", "k", "v", partition=0)
         cases = [
             (server, None, TLSExpected),
             (plain, trusting, PlainTextExpected),

@@ -7,6 +7,7 @@ from twisted.internet.task import Clock
 from nebula.client import Settings
 from nebula.client.core import apis
 from nebula.client.deferred import ReactorHost
+from nebula.client.endpoints import BrokerEndpoints
 from nebula.client.iothread import IOThread
 from nebula.errors import AuthenticationFailed, NotAuthorised
 from nebula.wire import errors
@@ -66,7 +67,7 @@ class SaslTests(ScriptedCase):
     def test_real_networks_are_secure_only_with_tls(self):
         """If this failed, a client without TLS would send its password in plaintext."""
         for tls, expected in ((None, False), (object(), True)):
-            networks = IOThread(tls), ReactorHost(Clock(), [], Settings(), tls)
+            networks = IOThread(tls), ReactorHost(Clock(), [], Settings(), BrokerEndpoints(None, tls))
             self.assertEqual([each.secure for each in networks], [expected] * 2)
 
     def test_refused_mechanism_gets_no_credentials(self):

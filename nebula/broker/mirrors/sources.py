@@ -34,7 +34,8 @@ from nebula.client.core.connection import OPEN
 from nebula.client.core.network import Address, parse_brokers
 from nebula.client.core.offsets import OffsetAndTime, list_offsets
 from nebula.client.core.settings import Settings
-from nebula.client.deferred import ReactorHost, TLSCreator
+from nebula.client.deferred import ReactorHost
+from nebula.client.endpoints import BrokerEndpoints, TLSCreator
 from nebula.client.host import CoreCall
 from nebula.errors.client import ClientError
 from nebula.model import NebulaError, StartRefused, TopicPartition
@@ -242,7 +243,7 @@ class SourceClient:
     def __init__(self, reactor: Any, source: MirrorSource) -> None:
         self.source = source
         self._reactor = reactor
-        self._host = ReactorHost(reactor, source.addresses, source.settings, source.tls)
+        self._host = ReactorHost(reactor, source.addresses, source.settings, BrokerEndpoints(reactor, source.tls))
         self.core = self._host.core
         self.cluster = self.core.cluster
         self._loops: set[Deferred[None]] = set()

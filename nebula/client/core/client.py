@@ -46,6 +46,9 @@ NOTICE_S = 1.0
 GroupProtocol = str
 """The group protocol: classic, consumer or share."""
 
+TRANSACTION_GRACE_S, TRANSACTION_POLL_S = 3.0, 0.02
+"""The time that an open transaction has to end when the program exits, and the interval of the checks."""
+
 
 @fields_in_help
 @unpacked_as(4)
@@ -173,6 +176,7 @@ class Core:
         self._left = 0
         self._consumers = 0
         self._open: list[Consumer] = []
+        self._is_exiting = False
         """Consumers that may still be open."""
         self._feeds: list[Feed] = []
         self._jobs = JobScheduler(self.cluster)
@@ -218,6 +222,9 @@ class Core:
         self._end_dropped(given.group)
         self._open = [each for each in self._open if each.closed is None]
         made = await self._made(name, topics, deadline, given, queue)
+        if self._is_exiting and made.endless:  # nothing would end its loop
+            made.close()
+            raise ClientClosed("the program is exiting, so no worker or endless subscription can start")
         if given.give_up is not None or given.end is not None:
             made.outage.limit = self.settings.timeout if given.give_up is None else given.give_up
         self._open.append(made)
@@ -379,25 +386,51 @@ class Core:
     async def shut(self, deadline: float) -> None:
         """Stop workers, abort an open transaction, leave groups,
         wait for unacknowledged records until the deadline, and `close`."""
+        await self._stop_workers(deadline)
+        await self._abort_transaction(deadline, grace_s=0.0)
+        try:
+            await self._flush_and_leave(self._open, deadline)
+        finally:
+            self.close()
+
+    async def prepare_for_exit(self, deadline: float) -> None:
+        """Do what `shut` does, but close only the consumers: the program may still publish its last records.
+        A transaction may be a part of that, so it gets some time to end."""
+        self._is_exiting, consumers = True, list(self._open)
+        await self._stop_workers(deadline)
+        await self._abort_transaction(deadline, TRANSACTION_GRACE_S)
+        try:
+            await self._flush_and_leave(consumers, deadline)
+        finally:
+            for each in consumers:
+                if each.closed is None:
+                    each.close()
+
+    async def _stop_workers(self, deadline: float) -> None:
         feeds = self.feeds
         for feed in feeds:
             feed.stop(deadline=deadline - min(LAST_COMMIT, (deadline - self.loop.now) / 2))
         for feed in feeds:
             await feed.ended()
-        transactions = self.producer.transactions
-        if transactions is not None and transactions.phase is TransactionPhase.OPEN:
-            await transactions.abort(self.publisher, None, min(deadline, self.loop.now + ABORT_S))
+
+    async def _abort_transaction(self, deadline: float, grace_s: float) -> None:
+        """Abort the transaction that is open after `grace_s`. With a grace period, also wait for a commit."""
+        transactions, abort_at = self.producer.transactions, min(deadline, self.loop.now + grace_s)
+        while transactions is not None and transactions.phase is not TransactionPhase.NONE:
+            if transactions.phase is TransactionPhase.OPEN and self.loop.now >= abort_at:
+                return await transactions.abort(self.publisher, None, min(deadline, self.loop.now + ABORT_S))
+            if not grace_s or self.loop.now >= deadline:
+                return
+            await self.loop.sleep(TRANSACTION_POLL_S)
+
+    async def _flush_and_leave(self, consumers: Sequence[Consumer], deadline: float) -> None:
         flushed = self.loop.spawn(self.publisher.flush(deadline))
         left = max(0.0, deadline - self.loop.now)
-        members = [each for each in self._open if isinstance(each, GroupConsumer)]
+        members = [each for each in consumers if isinstance(each, GroupConsumer)]
         for leaving in [self.loop.spawn(each.leave(left)) for each in members]:
             await leaving
-        try:
+        with suppress(TimedOut):
             await flushed
-        except TimedOut:
-            pass
-        finally:
-            self.close()
 
     def close(self) -> None:
         """Close at once; calls that wait fail."""

@@ -48,6 +48,7 @@ PROGRAMS = tuple(
         "queues.md",
         "tests.md",
         "transactions.md",
+        "twisted.md",
     )
 )
 
