@@ -16,6 +16,7 @@ PAGES = {
     "doctor": "troubleshooting.md",
     "explain": "troubleshooting.md", "upgrade": "upgrades.md", "user": "authentication.md",
     "secret": "security.md#rotate-the-secret",
+    "apply": "apply.md",
     "token": "security.md#add-nodes",
     "login": "security.md", "errors": "errors.md", "config": "settings.md", "schedule": "schedules.md",
 }  # fmt: skip

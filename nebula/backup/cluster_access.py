@@ -7,13 +7,22 @@ import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
-from nebula.client.core.admin import BROKER, SET, TOPIC, Config
-from nebula.client.core.apis import ALTER_CONFIGS, ALTER_SHARE_OFFSETS, PRODUCE
+from nebula.client.core.admin import BROKER, SET, TOPIC, Config, config_edits, parse_configs
+from nebula.client.core.apis import (
+    ALTER_CONFIGS,
+    ALTER_SHARE_OFFSETS,
+    CREATE_PARTITIONS,
+    CREATE_TOPICS,
+    DESCRIBE_CONFIGS,
+    PRODUCE,
+)
+from nebula.client.core.bulk_requests import MessageRow, send_rows
 from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_offset_rows
 from nebula.client.core.committed_batches import committed_between, header_at
 from nebula.client.core.groups import GROUP_TOPICS
@@ -25,7 +34,7 @@ from nebula.cluster.equality import records_between
 from nebula.cluster.groups.records import RESET_WRITERS, OffsetWriter
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import pack_spans, unpack_spans
-from nebula.errors.client import ClientError, ConnectError, TimedOut, from_kafka
+from nebula.errors.client import ClientError, ConnectError, TimedOut, TopicExists, from_kafka
 from nebula.levels import BACKUP_TIME
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import Header
@@ -37,6 +46,8 @@ S = TypeVar("S")
 T = TypeVar("T")
 MAX_CONCURRENT_REQUESTS = 32
 """The number of concurrent small requests. One sync or election then serves many."""
+ROWS_PER_REQUEST, PARTITIONS_PER_REQUEST = 100, 1000
+"""The size of a request for many topics. It bounds the time until the response, which lists all configs of each."""
 FETCHED = 8 << 20
 """The size of a fetch response, unless its first batch is larger."""
 LAST_TRY_S = 3.0
@@ -44,7 +55,7 @@ LAST_TRY_S = 3.0
 POLL_S = 0.1
 """Seconds between two requests for the last stable offsets."""
 UNCOMMITTED = 0
-TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, GROUP_SOURCE = 1, 2, 3, 8
+TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 2, 3, 5, 8
 """Where a config's value comes from, as Kafka numbers it."""
 PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 
@@ -434,6 +445,69 @@ class ClusterAccess:
         kind = BROKER if topic is None else TOPIC
         self._run(lambda deadline: self._core.admin.alter_configs(topic or "", changes, deadline, kind))
 
+    def changed_configs(self, kind: int, names: Iterable[str]) -> dict[str, dict[str, Config]]:
+        """The configs of many topics or groups that do not have their built-in defaults.
+
+        :raises ClientError: the request for one is refused.
+        """
+        rows = {name: {"resource_type": kind, "resource_name": name, "configuration_keys": None} for name in names}
+        found, more = {}, {"include_synonyms": False}
+        for name, outcome in self._send_rows(DESCRIBE_CONFIGS, "resources", rows, more, "reading the configs of"):
+            if isinstance(outcome, ClientError):
+                raise outcome
+            found[name] = parse_configs(row for row in outcome["configs"] if row["config_source"] != DEFAULT_SOURCE)
+        return found
+
+    def create_topics(
+        self, topics: Mapping[str, tuple[int, int, Mapping[str, str]]], validate_only: bool
+    ) -> dict[str, ClientError]:
+        """Create topics with these partition counts, replication factors and configs, and return the refusals.
+
+        One request spreads the leaders of its topics over the nodes. A topic that exists is no refusal, because that is
+        also the response to a retry.
+        """
+        rows = {
+            name: {
+                "name": name,
+                "num_partitions": partitions,
+                "replication_factor": replicas,
+                "assignments": [],
+                "configs": [{"name": key, "value": value} for key, value in configs.items()],
+            }
+            for name, (partitions, replicas, configs) in topics.items()
+        }
+        refusals = self._change_rows(CREATE_TOPICS, "topics", rows, validate_only, "creating the topic")
+        return {name: error for name, error in refusals.items() if validate_only or not isinstance(error, TopicExists)}
+
+    def add_partitions(self, totals: Mapping[str, int], validate_only: bool) -> dict[str, ClientError]:
+        """Raise the partition counts of topics, and return the refusals."""
+        rows = {name: {"name": name, "count": total, "assignments": None} for name, total in totals.items()}
+        return self._change_rows(CREATE_PARTITIONS, "topics", rows, validate_only, "adding partitions to")
+
+    def alter_configs(
+        self, kind: int, changes: Mapping[str, Mapping[str, str | None]], validate_only: bool
+    ) -> dict[str, ClientError]:
+        """Change the configs of many topics or groups, each atomically, and return the refusals."""
+        rows = {
+            name: {"resource_type": kind, "resource_name": name, "configs": config_edits(edits)}
+            for name, edits in changes.items()
+        }
+        what = "changing the configs of" + " the cluster" * (kind == BROKER)
+        return self._change_rows(ALTER_CONFIGS, "resources", rows, validate_only, what)
+
+    def _change_rows(
+        self, api_key: int, field: str, rows: Mapping[str, MessageRow], validate_only: bool, what: str
+    ) -> dict[str, ClientError]:
+        more = {"validate_only": validate_only, "timeout_ms": int(self._core.settings.request_timeout * 1000)}
+        outcomes = self._send_rows(api_key, field, rows, more, what)
+        return {name: outcome for name, outcome in outcomes if isinstance(outcome, ClientError)}
+
+    def _send_rows(
+        self, api_key: int, field: str, rows: Mapping[str, MessageRow], more: MessageRow, what: str
+    ) -> Iterator[tuple[str, MessageRow | ClientError]]:
+        for some in _requests(rows):
+            yield from self._run(partial(send_rows, self._core.cluster, api_key, field, some, more, what)).items()
+
     def set_node_configs(self, node: int, changes: Mapping[str, str]) -> None:
         """Set configs of one node, which has to be asked itself."""
         cluster = self._core.cluster
@@ -475,6 +549,19 @@ class ClusterAccess:
     def configured_groups(self) -> list[str] | None:
         """The groups that have configs, whether they exist or not. None: the cluster cannot list them (KIP-1142)."""
         return self._run(self._core.groups.with_configs)
+
+
+def _requests(rows: Mapping[str, MessageRow]) -> Iterator[dict[str, MessageRow]]:
+    """Divide rows into requests. A row that creates partitions counts once for each of them."""
+    request, size = dict[str, MessageRow](), 0
+    for name, row in rows.items():
+        weight = max(1, row.get("num_partitions") or row.get("count") or 1)
+        if request and (len(request) == ROWS_PER_REQUEST or size + weight > PARTITIONS_PER_REQUEST):
+            yield request
+            request, size = {}, 0
+        request[name], size = row, size + weight
+    if request:
+        yield request
 
 
 async def _slept(loop: Loop, seconds: float) -> None:

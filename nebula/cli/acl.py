@@ -85,7 +85,7 @@ def row_of(rule: Acl) -> dict[str, Any]:
     }
 
 
-def _refuse_unseen(what: str, word: str) -> None:
+def refuse_unseen(what: str, word: str, consequence: str = "so the ACL would not match") -> None:
     """Reject a name with invisible or typographic characters, because a deny ACL for it would deny nothing."""
     suspicious = [letter for letter in word if not letter.isprintable()] + [
         end for end in word[:1] + word[-1:] if end in CURLY
@@ -93,8 +93,16 @@ def _refuse_unseen(what: str, word: str) -> None:
     if suspicious:
         letter = unicodedata.name(suspicious[0], f"U+{ord(suspicious[0]):04X}").lower()
         raise click.UsageError(
-            f"The {what} {word!r} contains an unexpected character ({letter}), so the ACL would not match. Retype it."
+            f"The {what} {word!r} contains an unexpected character ({letter}), {consequence}. Retype it."
         )
+
+
+def unmatchable_topic(name: str, for_prefix: str) -> str:
+    """Why an ACL for this topic name could never match; empty if it can. `for_prefix` says how to ask for a prefix."""
+    if name == "*" or TOPIC_NAME.fullmatch(name):
+        return ""
+    advice = f"To match a prefix, omit the * and {for_prefix}" if name.endswith("*") else TOPIC_LETTERS
+    return f"{name!r} is not a valid topic name, so the ACL would never match. {advice}."
 
 
 def parse_rules(
@@ -103,15 +111,13 @@ def parse_rules(
     """A rule for each operation. :raises click.UsageError: there can be none like it."""
     kind, name = parse_resource(kind, name)
     for what, word in (("user", user), (kind, name), ("host", host)):
-        _refuse_unseen(what, word)
-    if kind == "topic" and name != "*" and not TOPIC_NAME.fullmatch(name):
-        advice = "To match a prefix, omit the * and add --prefix" if name.endswith("*") else TOPIC_LETTERS
-        futile = f"{name!r} is not a valid topic name, so the ACL would never match. {advice}."
+        refuse_unseen(what, word)
+    if kind == "topic" and (futile := unmatchable_topic(name, "add --prefix")):
         if deny or not name.isascii():  # nobody would notice that it denies nothing
             raise click.UsageError(futile)
         click.echo(futile, err=True)
     if user.lower().startswith("user:"):  # in other letters it would be a kind that no client has
-        user = user[len("user:") :]
+        user = "User:" + user[len("user:") :]
     return [Acl(principal(user), each, kind, name, prefix, not deny, host) for each in parse_operations(operations)]
 
 

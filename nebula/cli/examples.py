@@ -135,6 +135,9 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "log verify": ("nebula log verify ./data_n1",),
     "log dump": ("nebula log dump ./data_n1/partitions/00000001-orders-0 --offset 1500 -n 10",),
     "log rescue": ("nebula log rescue ./data_n3 -b 10.0.0.9:7001", "nebula log rescue ./data_n3 -t orders --yes"),
+    "apply": (
+        "nebula apply cluster.toml", "nebula apply cluster.toml --prune --yes", "nebula apply --export cluster.toml",
+    ),
     "upgrade": ("nebula upgrade", "nebula upgrade --yes"),
     "user": ("nebula user add alice", "nebula user list"),
     "user add": ("nebula user add alice", "nebula user add alice --generate-file alice.password --if-not-exists"),

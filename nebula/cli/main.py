@@ -28,6 +28,7 @@ COMMANDS = {
     "bench": ("nebula.cli.bench:bench", "Measure throughput and latency."),
     "node": ("nebula.cli.node:node", "Run one node (the same as `twistd -n nebula`)."),
     "members": ("nebula.cli.members:members", "List, drain, balance and remove nodes."),
+    "apply": ("nebula.cli.apply.command:apply", "Make topics, configs, users, ACLs and quotas match a file."),
     "upgrade": ("nebula.cli.upgrade:upgrade", "Finalize a rolling upgrade, and enable the new features."),
     "backup": ("nebula.cli.backup:backup", "Back up a running cluster, and restore it."),
     "mirror": ("nebula.cli.mirror:mirror", "Follow a Kafka or Nebula cluster with the same offsets, and take over."),

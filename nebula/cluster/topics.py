@@ -16,6 +16,10 @@ from nebula.records.schedules import schedule_topic, target_of
 
 INTERNAL = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
 """The cluster's own topics. Users may have other names with two underscores too; Debezium does."""
+MAX_PARTITIONS = 10_000
+"""The maximum number of partitions per topic and per request, as in Kafka: each is a Raft group with files of its own
+on every replica.
+"""
 COORDINATED = INTERNAL
 """The topics in which coordinators store groups, transactional IDs and share state.
 Their partition counts determine each key's partition."""

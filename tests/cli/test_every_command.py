@@ -91,6 +91,8 @@ CASES = [
     Case("quota list"),
     Case("quota set --user u{n} producer_byte_rate=1000000", "AlterClientQuotas", after=("quota remove --user u{n}",)),
     Case("quota remove --user u{n}", "AlterClientQuotas", ("quota set --user u{n} producer_byte_rate=1000000",)),
+    Case("apply {d}/cluster.toml"),
+    Case("apply --export"),
     Case("members list"),
     Case("members balance"),
     Case("members spread"),
@@ -143,6 +145,7 @@ class EveryCommandTests(SynchronousTestCase):
         (self.folder / "ca.pem").write_bytes(client_authorities(secrets))
         (self.folder / "password").write_text(admin_password(secrets[0]))
         (self.folder / "lines").write_text("a\nb\nc\n")
+        (self.folder / "cluster.toml").write_text("[cluster]\n[topics.orders]\n[users.admin]\n[[acls]]\n[[quotas]]\n")
         self.broker = self.enterContext(Broker(3, secret_file=str(secret), offsets_partitions=1))
         login = {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": f"{self.folder}/password"}
         self.enterContext(mock.patch.dict(os.environ, login, NEBULA_CA=f"{self.folder}/ca.pem"))

@@ -38,7 +38,7 @@ from nebula.cluster.schedules import (
 )
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import validate_tiering
-from nebula.cluster.topics import COORDINATED, BadTopicName, validate_name
+from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, BadTopicName, validate_name
 from nebula.levels import SCHEDULES
 from nebula.model import NebulaError, NodeName
 from nebula.records.schedules import target_of
@@ -47,10 +47,6 @@ from nebula.supervisor.names import machine_of
 
 MAX_CREATING = 100
 """The maximum number of concurrent automatic topic creations. A client that needs more asks again."""
-MAX_PARTITIONS = 10_000
-"""The maximum number of partitions per topic and per request, as in Kafka: each is a Raft group with files of its own
-on every replica.
-"""
 KAFKAS_OWN = "__cluster_metadata"
 """Kafka keeps its metadata under this name; tools take it for that."""
 COORDINATED_CONFIGS = {"cleanup.policy": "compact"}

@@ -9,5 +9,5 @@ and retries. `producer`, `batches` and `sender` publish. `consumer` reads, from 
 partitions with `nebula.assignors`, in a `coordinated_group` the coordinator does, and a `share_group` is a queue.
 `feed` and `job_feed` fill a worker's `backlog`, and `progress` tracks what it has finished. `dead_letters` sets records
 aside, and `resending` sends them back. `admin`, `groups`, `acls` and `open_transactions` send the admin requests.
-`committed_batches` prepares batches for backups and mirrors.
+`bulk_requests` sends those for many topics at once. `committed_batches` prepares batches for backups and mirrors.
 """

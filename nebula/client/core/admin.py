@@ -263,7 +263,7 @@ class TopicCalls:
         row = await self.change(
             apis.DESCRIBE_CONFIGS, _all_configs(kind, name), f"reading the configs of {name!r}", deadline
         )
-        return _configs(row)
+        return parse_configs(row["configs"])
 
     async def group_configs(self, name: str, deadline: float) -> dict[str, Config]:
         """The configs of a group, which need not exist."""
@@ -296,7 +296,7 @@ class TopicCalls:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
             return row
 
-        return _configs(await cluster.retried(what, ask, deadline))
+        return parse_configs((await cluster.retried(what, ask, deadline))["configs"])
 
     async def report(self, path: str, deadline: float, node: int | None = None, topic: str = "") -> Any:
         """Fetch a console API response (`nebula.broker.http.console.responses`) over the Kafka port; None if the broker
@@ -353,14 +353,7 @@ class TopicCalls:
 
         :raises InvalidConfig: a name is unknown, or a value is not valid.
         """
-        rows = [
-            {
-                "name": key,
-                "config_operation": DELETE if value is None else SET,
-                "value": None if value is None else setting_text(value),
-            }
-            for key, value in changes.items()
-        ]
+        rows = config_edits(changes)
         body = {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}], "validate_only": False}
         await self.change(
             apis.ALTER_CONFIGS, body, f"changing the configs of {repr(name) if name else 'the cluster'}", deadline
@@ -414,7 +407,20 @@ def _all_configs(kind: int, name: str) -> dict[str, Any]:
     return {"resources": [resource], "include_synonyms": False}
 
 
-def _configs(row: dict[str, Any]) -> dict[str, Config]:
+def config_edits(changes: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """The configs of an IncrementalAlterConfigs request. None resets one to its default."""
+    return [
+        {
+            "name": key,
+            "config_operation": DELETE if value is None else SET,
+            "value": None if value is None else setting_text(value),
+        }
+        for key, value in changes.items()
+    ]
+
+
+def parse_configs(rows: Iterable[dict[str, Any]]) -> dict[str, Config]:
+    """The configs of a DescribeConfigs response, by their names."""
     return {
         each["name"]: Config(
             each["name"],
@@ -423,7 +429,7 @@ def _configs(row: dict[str, Any]) -> dict[str, Config]:
             each["read_only"],
             each["config_source"],
         )
-        for each in row["configs"]
+        for each in rows
     }
 
 
@@ -635,6 +641,15 @@ class User(NamedTuple):
     """The SCRAM mechanisms for which the user has a password."""
 
 
+def check_password(password: str) -> None:
+    """:raises InvalidArgument: some clients could not authenticate with this password."""
+    if not password or not password.isprintable() or is_ambiguous(password):
+        raise InvalidArgument(
+            "a password must consist of printable characters, and none that SASLprep would change, such as "
+            "ligatures, full-width letters and the variation selectors of some emoji"
+        )
+
+
 class UserCalls:
     """The admin requests for users."""
 
@@ -660,12 +675,7 @@ class UserCalls:
     async def set_password(self, name: str, password: str, salt: bytes, deadline: float) -> None:
         """Make a user, or give one another password; for all mechanisms.
         Kafka takes one change of a user in a request."""
-        if not password or not password.isprintable() or is_ambiguous(password):
-            raise InvalidArgument(
-                "a password must consist of printable characters, and none that SASLprep would change, such as "
-                "ligatures, full-width "
-                "letters and the variation selectors of some emoji"
-            )
+        check_password(password)
         for each in HASHES:
             row = {
                 "name": name,

@@ -29,6 +29,8 @@ ANYBODY, ANYWHERE, EVERY = "User:*", "*", "*"
 """Every principal, every host, every name."""
 CLUSTER_NAME = "kafka-cluster"
 """The only resource of the kind CLUSTER."""
+MAX_NAME_LENGTH = 500
+"""The maximum length of a principal or a resource name."""
 MAX_RULES = 50_000
 """The maximum number of ACLs in a cluster. Every node holds them in memory, and every snapshot contains them."""
 

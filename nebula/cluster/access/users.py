@@ -9,6 +9,18 @@ from typing import Any
 
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused_result
+from nebula.wire.scram import is_ambiguous
+
+MAX_USER_NAME_LENGTH = 255
+
+
+def user_name_error(name: str) -> str:
+    """Why no user can have this name; empty if one can."""
+    if 1 <= len(name) <= MAX_USER_NAME_LENGTH and name.isprintable() and not is_ambiguous(name):
+        return ""
+    return (
+        f"A user name must have 1 to {MAX_USER_NAME_LENGTH} printable characters, and none that SASLprep would change."
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from nebula.broker.kafka.rows import Rows, echoing_row
 from nebula.cluster.access.acls import (
     ANYWHERE,
     CLUSTER_NAME,
+    MAX_NAME_LENGTH,
     AddRules,
     Filter,
     Operation,
@@ -40,8 +41,6 @@ USERS_SINCE = 3
 """The first version that supports the resource type USER."""
 MAX_ACLS_PER_REQUEST = 1000
 """The maximum number of ACLs or filters per request, which becomes one controller command."""
-MAX_NAME_LENGTH = 500
-"""The maximum length of a principal or a resource name."""
 Word = TypeVar("Word", bound=IntEnum)
 EXACT, DEFAULT, ANY = 0, 1, 2
 """The match types of a quota filter's component: the exact name, the default, or either."""

@@ -17,7 +17,6 @@ from nebula.broker.control.change_refusals import (
     result_or_raise,
 )
 from nebula.broker.control.creation import (
-    MAX_PARTITIONS,
     TopicCreation,
     count_leaderships,
     nodes_with_ids,
@@ -40,7 +39,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.schedules import ONE_PARTITION
-from nebula.cluster.topics import COORDINATED, PartitionPlacement, Topic
+from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, PartitionPlacement, Topic
 from nebula.model import GroupID, NebulaError, NodeName
 from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors

@@ -27,12 +27,11 @@ from nebula.broker.kafka.rows import Rows, each_row
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
-from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand
+from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand, user_name_error
 from nebula.model import Buffer, NebulaError
 from nebula.wire import bodies, errors
-from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, derive_keys, is_ambiguous
+from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, derive_keys
 
-MAX_USER_NAME_LENGTH = 255
 ENCODED = 500
 """Users that are encoded at a time."""
 AUTHENTICATION_DISABLED = "Authentication is disabled on this listener: connect without a user name."
@@ -148,13 +147,9 @@ class UserApi:
 def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
     """Build the command that sets a credential. :raises CallRefused: the credential would be unusable or weak."""
     salt, iterations = bytes(row["salt"]), row["iterations"]
-    wrong = ""
-    if not 1 <= len(user) <= MAX_USER_NAME_LENGTH or not user.isprintable() or is_ambiguous(user):
-        wrong = (
-            f"A user name must have 1 to {MAX_USER_NAME_LENGTH} printable characters, and none that SASLprep "
-            "would change."
-        )
-    elif not ITERATIONS <= iterations <= MAX_ITERATIONS:
+    if wrong := user_name_error(user):
+        raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
+    if not ITERATIONS <= iterations <= MAX_ITERATIONS:
         wrong = f"The iteration count must be between {ITERATIONS} and {MAX_ITERATIONS}, not {iterations}."
     elif not salt or not row["salted_password"]:
         wrong = "A credential requires a salt and a salted password."

@@ -292,6 +292,7 @@ nebula tier purge
     *lines("""
 nebula topic create orders --if-not-exists
 nebula members balance --replicas 1
+echo '[topics.orders]' | nebula apply - --check -o json
 """, since=EIGHTH),
     Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
     Step(f"printf %s {shlex.quote(JSON_LINES)} | nebula topic produce json-keys -J", older=" --normalize-json"),
