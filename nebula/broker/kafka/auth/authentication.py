@@ -357,7 +357,8 @@ class Failures:
     """Locks out an address after repeated authentication failures, even if it then sends the correct password.
 
     Failures are counted per address and user, so that one program with an old password does not lock out others on its
-    machine. They are also counted per address alone, against password spraying.
+    machine. They are also counted per address alone, against password spraying. The retries of a user who is locked out
+    test no password, so they do not count.
 
     Each password has its own count. During a password change, a program with the new password fails on nodes that still
     have the old one, and must not be locked out once they catch up.
@@ -372,7 +373,8 @@ class Failures:
 
     def count(self, address: str, tried: Hashable) -> None:
         """Count a failed authentication. `tried` identifies the user and the current password."""
-        self._renew()
+        if self.too_many(address, tried):
+            return
         for key in {(address, 0), (address, hash(tried))}:
             if key in self._counts or len(self._counts) < MAX_COUNTED_NAMES:
                 self._counts[key] += 1

@@ -77,7 +77,9 @@ class ScramExchange:
         try:
             yield
         except (ScramException, ValueError) as wrong:
-            raise CredentialsRejected(str(wrong), self._user) from None
+            # `scramp` replaces the error of a lookup, such as a lockout, with one of its own.
+            reason = wrong.__cause__ if isinstance(wrong.__cause__, CredentialsRejected) else wrong
+            raise CredentialsRejected(str(reason), self._user) from None
 
     def _begin(self, message: str) -> Reply:
         header, named, rest = message.partition(",n=")

@@ -16,6 +16,7 @@ from nebula.broker.kafka.auth import authentication, bearer
 from nebula.broker.kafka.auth.authorizer import requester
 from nebula.broker.kafka.auth.exchange import CredentialsRejected
 from nebula.broker.kafka.auth.passwords import StartRefused, read_password
+from nebula.broker.kafka.auth.scram import ScramExchange
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
@@ -118,6 +119,26 @@ class PasswordTests(SynchronousTestCase):
             clock.advance(59)
             self.assertEqual((failures.too_many("here", "u"), failures.too_many("there", "u")), (True, False))
             clock.advance(1)
+
+    def test_the_retries_of_one_user_lock_out_no_other(self):
+        """If this failed, a program with an old password would lock out every user of its machine."""
+        failures = authentication.Failures(Clock().seconds)
+        for _ in range(2 * authentication.ALL):
+            failures.count("here", "old")
+        self.assertEqual((failures.too_many("here", "old"), failures.too_many("here", "other")), (True, False))
+        for number in range(authentication.ALL - authentication.EACH):
+            failures.count("here", number + 1)
+        self.assertTrue(failures.too_many("here", "other"))
+
+    def test_the_log_names_a_lockout(self):
+        """If this failed, the log would show an internal error of the SCRAM library instead of the reason."""
+
+        def locked_out(user, _mechanism):
+            raise CredentialsRejected("too many failed attempts", user)
+
+        exchange = ScramExchange("SCRAM-SHA-256", locked_out, None)
+        rejected = self.assertRaises(CredentialsRejected, exchange.answer, b"n,,n=alice,r=x")
+        self.assertEqual((str(rejected), rejected.user), ("too many failed attempts", "alice"))
 
     def test_a_missing_or_empty_password_file_is_refused(self):
         """If this failed, the administrator would get an empty password."""
