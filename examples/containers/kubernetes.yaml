@@ -56,6 +56,7 @@ spec:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: DoNotSchedule  # two nodes on one machine fail together
+          minDomains: 3  # a pod waits while its machine is drained. With fewer than three machines, remove this line
           nodeTaintsPolicy: Honor
           labelSelector:
             matchLabels: {app: nebula}
@@ -152,7 +153,7 @@ spec:
             - name: backup
               image: nebula
               # For a bucket, replace the directory by: s3://BUCKET/PREFIX --s3-keys-file /etc/nebula/s3.env
-              command: [sh, -ec, "nebula login /etc/nebula/secret; exec nebula backup create /backup/nebula --keep 24 --strict"]
+              command: [sh, -ec, "nebula login /etc/nebula/secret; exec nebula backup create /backup/nebula --keep 24"]
               env:
                 - name: NAMESPACE
                   valueFrom: {fieldRef: {fieldPath: metadata.namespace}}

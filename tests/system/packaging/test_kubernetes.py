@@ -129,6 +129,8 @@ class KubernetesTests(SynchronousTestCase):
                 each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each
             }
             self.assertLessEqual(mounted, claims)
+            if pod["metadata"]["labels"]["app"] == "nebula":
+                self.assertEqual([each["minDomains"] for each in pod["spec"]["topologySpreadConstraints"]], [3])
         eventually("the budget has the nodes alone", lambda: plane.items("pdb")[0]["status"]["expectedPods"] == 3)
 
     def test_the_backup_job_s_command(self) -> None:
@@ -140,6 +142,7 @@ class KubernetesTests(SynchronousTestCase):
         parts = {part["kind"]: part for part in yaml.safe_load_all((EXAMPLES / "kubernetes.yaml").read_text())}
         (container,) = parts["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
         *shell, line = container["command"]
+        self.assertNotIn("--strict", line)  # it would fail beside transactions that never pause
         line = line.replace(" /etc/nebula/", f" {folder}/").replace(" /backup/", f" {folder}/")
         environ = [f"PATH={Path(sys.executable).parent}:/usr/bin:/bin", f"PYTHONPATH={ROOT}"]
         in_pod = ["env", "-i", *environ, f"HOME={folder}", f"NEBULA_BROKERS={broker.bootstrap}"]
