@@ -17,6 +17,7 @@ from nebula.cluster.equality import compare_records, readable_records
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import Header, crc_ok, walk
+from nebula.records.control import is_voters_placeholder
 from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record
 
@@ -41,7 +42,7 @@ def max_copy_age_ms(previous: Catalog, name: str, configs: Mapping[str, Config])
 def has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:
     """Whether these batches, which were fetched from `at` on, lack a record before `end`."""
     for _position, header in walk(batches):
-        if at < end and (header.base_offset > at or header.count < header.width):
+        if at < end and (header.base_offset > at or _has_lost_records(header)):
             return True
         at = header.end_offset
     return False
@@ -50,7 +51,11 @@ def has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:
 def is_compacted_at(cluster: ClusterAccess, tp: TopicPartition, offset: Offset) -> bool:
     """Whether the batch with this offset has lost records."""
     header = cluster.header_at(tp, offset)
-    return header is not None and header.count < header.width
+    return header is not None and _has_lost_records(header)
+
+
+def _has_lost_records(header: Header) -> bool:
+    return header.count < header.width and not is_voters_placeholder(header)
 
 
 def note_last_batch(topic: CatalogTopic, partition: int, header: Header) -> None:

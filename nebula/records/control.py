@@ -21,7 +21,7 @@ from nebula.records.batch import (
     read_header,
     walk,
 )
-from nebula.records.compaction import filler_batch
+from nebula.records.compaction import filler_batch, is_filler
 from nebula.records.record import build_batch, read_records
 
 VOTERS_KEY = b"\x00\x00\x4e\x01"
@@ -65,9 +65,22 @@ def without_voters(data: Buffer) -> list[Buffer]:
     view, found, kept = memoryview(data), list[Buffer](), 0
     for at, header in walk(view):
         if header.width and is_voters(view[at : at + header.size], header):
-            found += [view[kept:at], filler_batch(header.base_offset, header.end_offset, header.leader_epoch)]
+            found += [view[kept:at], _voters_placeholder(header)]
             kept = at + header.size
     return [each for each in (*found, view[kept:]) if len(each)]
+
+
+def _voters_placeholder(change: Header) -> bytearray:
+    """A filler for a membership change. Its timestamp distinguishes it from those that compaction leaves."""
+    buf = bytearray(filler_batch(change.base_offset, change.end_offset, change.leader_epoch))
+    time_ms = max(0, change.base_timestamp)
+    HEADER.pack_into(buf, 0, *read_header(buf)._replace(base_timestamp=time_ms, max_timestamp=time_ms))
+    return _with_crc(buf)
+
+
+def is_voters_placeholder(header: Header) -> bool:
+    """Whether a fetched batch stands for a membership change, so that its offset has never had a record."""
+    return is_filler(header) and header.width == 1 and not header.attributes and header.base_timestamp >= 0
 
 
 def is_voters(buf: Buffer, header: Header) -> bool:

@@ -17,6 +17,7 @@ from nebula.errors.client import (
     NotLeader,
     TimedOut,
 )
+from nebula.records.control import voters_batch, without_voters
 from nebula.records.record import build_batch
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, before
 
@@ -233,6 +234,14 @@ class CompactionTests(MemoryCase):
         self.log.compact(6)
         self.copied("f")
         self.assertEqual(self.restored(), ".bcd.e.f")
+
+    def test_a_membership_change_is_no_compaction(self):
+        """If this failed, the backup after a reassignment would copy each moved topic in full again."""
+        self.back_up()
+        chunks = self.chunks()
+        self.log.append(without_voters(voters_batch((), (), NOW_MS))[0])
+        self.assertEqual((self.copied("e"), self.restored()), (2, "abcd.e"))
+        self.assertEqual(self.chunks()[:-1], chunks)
 
     def overtake(self, times):
         """Before each fetch of the last record, a newer one replaces it."""

@@ -150,6 +150,7 @@ class BatchTests(SynchronousTestCase):
         seen = [(h.base_offset, h.end_offset, h.leader_epoch, h.count, h.is_control) for _at, h in walk(given)]
         self.assertEqual(seen, [(5, 8, 2, 3, False), (8, 9, 2, 0, False), (9, 10, 2, 1, False)])
         self.assertTrue(all(crc_ok(given, at) for at, _h in walk(given)))
+        self.assertEqual([control.is_voters_placeholder(h) for _at, h in walk(given)], [False, True, False])
         self.assertEqual(control.without_voters(bytes(before)), [before])
 
     def changed(self, **fields):
