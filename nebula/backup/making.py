@@ -75,7 +75,7 @@ MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
 """The rounds in which an overtaken partition is read up to its end, and the length of one in which no record is both
 written and compacted."""
 TIERED = "remote.storage.enable"
-CATALOG_NAME = re.compile(r"catalogs/(.+)\.json")
+CATALOG_NAME = re.compile(r"catalogs/(\d.*)\.json")
 MOMENT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
 """A moment as `nebula backup list` writes it, or its beginning. It is in UTC."""

@@ -173,6 +173,8 @@ class BackupFile:
     def alone(self) -> Iterator[None]:
         with _locked(self.path, self.path):
             self._look()  # another command may have written since
+            if self._members and not any(name.partition("/")[0] in FOLDERS for name in self._members):
+                raise BackupFailed(f"{self.path} is an archive of other files. Choose another name for the backup")
             if corruption := self.corruption():
                 raise BackupFailed(f"{corruption}. Keep this backup, and create the next one in a new location")
             yield

@@ -150,7 +150,30 @@ def write(path: str, text: str) -> None:
     os.replace(new, path)
 
 
-# Passwords that change with the secret of a cluster.
+# The files that `nebula login` creates. A context may also name files of the user, which no command changes.
+
+ADMIN_PASSWORDS = re.compile(rb"([0-9a-f]{32}\r?\n){1,2}")
+"""The contents of a login's password file: the password that a secret gives, and perhaps that of the next secret."""
+
+
+def authority_path(name: str) -> str:
+    """Where a login saves the cluster's own CA certificate."""
+    return os.path.join(folder(), f"{name}.pem")
+
+
+def password_path(name: str) -> str:
+    """Where a login saves the password of `admin`."""
+    return os.path.join(folder(), f"{name}.password")
+
+
+def login_name(password_file: str) -> str | None:
+    """The name of the context for which a login has created this password file; None if it is the user's own."""
+    name = os.path.basename(password_file).removesuffix(".password")
+    with suppress(OSError):
+        if os.path.abspath(password_file) == os.path.abspath(password_path(name)) and not os.path.islink(password_file):
+            with open(password_file, "rb") as file:
+                return name if ADMIN_PASSWORDS.fullmatch(file.read()) else None
+    return None
 
 
 def passwords(path: str) -> list[str]:
@@ -164,7 +187,10 @@ def passwords(path: str) -> list[str]:
 
 
 def take_next(path: str) -> bool:
-    """The password in this file does not count any more: put the next one first. False: there is none."""
+    """The password in this file does not count any more: put the next one first. False: there is none,
+    or no login has created the file."""
+    if login_name(path) is None:
+        return False
     try:
         now, following = passwords(path)
     except (OSError, ValueError):
@@ -200,8 +226,12 @@ def met(address: HostPort) -> KnownCluster | None:
 
 
 def remember(cluster: str, nodes: list[HostPort]) -> None:
-    """Save a cluster's nodes, so that a command can find the cluster when the node that it was given is down."""
+    """Save a cluster's nodes, so that a command can find the cluster when the node that it was given is down.
+    The address of a removed node stays as long as a context names it."""
     known = _all_met()
+    if removed := [(host, port) for host, port in known.get(cluster, ()) if (host, port) not in nodes]:
+        named = _named_addresses()
+        nodes = nodes + [address for address in removed if text_of(address) in named]
     if list(known.items())[-1:] == [(cluster, [list(node) for node in nodes])]:
         return
     known.pop(cluster, None)
@@ -211,3 +241,13 @@ def remember(cluster: str, nodes: list[HostPort]) -> None:
     kept = [(name, each) for name, each in known.items() if each][-KEPT:]
     with suppress(OSError):
         write(_met_path(), json.dumps(dict(kept)))
+
+
+def _named_addresses() -> set[str]:
+    """The addresses in all valid contexts."""
+    found: set[str] = set()
+    for name in names():
+        with suppress(ValueError):
+            context = load(name)
+            found.update(context.brokers if context is not None else ())
+    return found

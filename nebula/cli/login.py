@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
 from contextlib import suppress
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
 PROBE_TIMEOUT_S = 5.0
 """Seconds in which a node says whose certificate it has."""
+NOT_REPLACED = "no login has created this file, so nothing was saved. Move it, or choose another name with --context"
 
 
 @click.command()
@@ -34,8 +36,9 @@ PROBE_TIMEOUT_S = 5.0
     show_default=True,
     help="The name of the context, one for each cluster.",
 )
+@click.option("--no-switch", is_flag=True, help="Keep the current context. Commands reach this cluster with -b NAME.")
 @brokers_option
-def login(secret_file: str, name: str, brokers: list[tuple[str, int]]) -> None:
+def login(secret_file: str, name: str, no_switch: bool, brokers: list[tuple[str, int]]) -> None:
     """Save administrator credentials for a secured cluster.
 
     SECRET_FILE is the file that the nodes were given with --secret-file, or the file `secret` in the data directory of
@@ -56,17 +59,24 @@ def login(secret_file: str, name: str, brokers: list[tuple[str, int]]) -> None:
         click.echo(f"{secret_file}: {what} of the secret; the nodes' secret files must match", err=True)
     given = os.environ.get("NEBULA_CA", "")
     ca = os.path.abspath(given) if given not in ("", "system") else given
-    logins = [each for each in contexts.names() if os.path.exists(_password_path(each))]
     # If an earlier login has saved that file, the variable comes from the current context.
-    if ca in (os.path.abspath(_authority_path(each)) for each in (contexts.ADMIN, *logins)):
+    logins = (each for each in contexts.names() if contexts.login_name(contexts.password_path(each)))
+    if any(ca == os.path.abspath(contexts.authority_path(each)) and has_own_authority(each) for each in logins):
         ca = ""
     problem = _connection_problem(secrets, brokers, ca)
     addresses, before = tuple(map(text_of, brokers[:1] if brokers == USUAL else brokers)), None
     with suppress(ValueError):
         before = contexts.load(name)
+    current = contexts.chosen()
     path = keep(secrets, addresses, ca, name)
-    contexts.choose(name)
-    click.echo(f"commands now use {path}", err=True)
+    if no_switch and contexts.chosen() != name:
+        click.echo(f"saved {path}; commands use it with -b {name}", err=True)
+    else:
+        contexts.choose(name)
+        click.echo(f"commands now use {path}", err=True)
+        if current not in (None, name):
+            back = f"To switch back, run `nebula context use {current}`"
+            click.echo(f"that includes scripts without -b, which used the context {current}. {back}", err=True)
     if before is not None and not set(before.brokers) & set(addresses):
         replaced = f"this has replaced the context for {', '.join(before.brokers)}"
         click.echo(f"{replaced}. To keep one for each cluster, log in with --context NAME", err=True)
@@ -151,23 +161,33 @@ def _surprising(secret: bytes) -> Iterator[str]:
         yield "the quotes are treated as part"
 
 
-def _authority_path(name: str) -> str:
-    return os.path.join(contexts.folder(), f"{name}.pem")
+def has_own_authority(name: str) -> bool:
+    """Whether the context's file for the CA certificate has only certificates that secrets give."""
+    from nebula.broker.trust.client_trust import are_client_authorities
 
-
-def _password_path(name: str) -> str:
-    return os.path.join(contexts.folder(), f"{name}.password")
+    path = contexts.authority_path(name)
+    with suppress(OSError), open(path, "rb") as file:
+        return not os.path.islink(path) and are_client_authorities(file.read())
+    return False
 
 
 def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", name: str = contexts.ADMIN) -> str:
     """Write the context for the cluster with these secrets; returns its path.
-    `ca`: whom to trust instead of the cluster's own authority. :raises OSError: it cannot be written."""
+
+    :param ca: whom to trust instead of the cluster's own authority.
+    :raises OSError: it cannot be written, or would replace a file of the user.
+    """
     from nebula.broker.trust.client_trust import client_authorities
     from nebula.broker.trust.secret import admin_password
 
-    authorities = _authority_path(name)
-    contexts.write(authorities, client_authorities(secrets).decode())
-    password = _password_path(name)
+    authorities, password = contexts.authority_path(name), contexts.password_path(name)
+    is_authority_foreign = os.path.lexists(authorities) and not has_own_authority(name)
+    if is_authority_foreign and not ca:
+        raise FileExistsError(errno.EEXIST, NOT_REPLACED, authorities)
+    if os.path.lexists(password) and contexts.login_name(password) is None:
+        raise FileExistsError(errno.EEXIST, NOT_REPLACED, password)
+    if not is_authority_foreign:
+        contexts.write(authorities, client_authorities(secrets).decode())
     contexts.write(password, admin_password(secrets[0]) + "\n")
     contexts.save(contexts.Context(name, brokers, ca or authorities, "admin", password))
     return os.path.join(contexts.folder(), f"{name}.toml")

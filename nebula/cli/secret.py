@@ -14,6 +14,7 @@ import click
 from nebula.cli import contexts
 from nebula.cli.cluster import REPORT_TIMEOUT_S, TIMES, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.login import has_own_authority
 from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
 
@@ -87,11 +88,9 @@ def replace(brokers: Any, expelled: int | None = None) -> None:
         os.remove(path)
 
 
-def _mine() -> contexts.Context | None:
-    """The context of the administrator, if this command uses it. Other files belong to somebody else."""
-    mine = contexts.load(contexts.ADMIN)
-    ours = mine is not None and mine.ca and os.environ.get("NEBULA_PASSWORD_FILE") == mine.password_file
-    return mine if ours else None
+def _login_name() -> str | None:
+    """The context whose password this command uses, if `nebula login` has saved it. Other files are the user's."""
+    return contexts.login_name(os.environ.get("NEBULA_PASSWORD_FILE", ""))
 
 
 def _expect(new: Secret) -> None:
@@ -99,25 +98,26 @@ def _expect(new: Secret) -> None:
     `connect` finds out when."""
     from nebula.broker.trust.secret import admin_password
 
-    mine = _mine()
-    if mine is None or not mine.password_file:
+    name = _login_name()
+    if name is None:
         click.echo(
             "The password of admin changes with the secret. Afterwards, run `nebula login` with a node's secret file.",
             err=True,
         )
     else:
-        now = contexts.passwords(mine.password_file)[0]
-        contexts.write(mine.password_file, f"{now}\n{admin_password(new)}\n")
+        path = contexts.password_path(name)
+        contexts.write(path, f"{contexts.passwords(path)[0]}\n{admin_password(new)}\n")
 
 
 def _keep(secret: Secret) -> None:
     """Forget the old login and certificate."""
     from nebula.broker.trust.client_trust import client_authorities
 
-    mine = _mine()
-    if mine is not None and mine.ca and mine.password_file:
-        contexts.write(mine.ca, client_authorities([secret]).decode())
-        contexts.write(mine.password_file, contexts.passwords(mine.password_file)[0] + "\n")
+    if (name := _login_name()) is not None:
+        if has_own_authority(name):
+            contexts.write(contexts.authority_path(name), client_authorities([secret]).decode())
+        path = contexts.password_path(name)
+        contexts.write(path, contexts.passwords(path)[0] + "\n")
 
 
 def _begun(path: str) -> Secret | None:

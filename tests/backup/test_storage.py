@@ -19,6 +19,7 @@ from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, Ca
 from nebula.backup.checking import batches_between
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.making import thin_out
+from nebula.backup.making import thin_out
 from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
 from nebula.model import DecodeError
 from tests.backup.memory_cluster import MemoryCase, before
@@ -108,6 +109,16 @@ class FileTests(SynchronousTestCase):
             place_at(str(root / name)).write("catalogs/a", b"1")
         self.assertEqual({stat.S_IMODE(each.stat().st_mode) for each in root.rglob("*")}, {0o600, 0o700})
         self.assertRaises(BackupFailed, place_at, str(root / "kept/catalogs/a"))
+
+    def test_other_files_stay(self):
+        """If this failed, a backup would extend somebody's archive, or remove a file that it has not written."""
+        root = Path(self.mktemp())
+        directory = place_at(str(root))
+        for name in ("catalogs/products.json", "catalogs/prices.json"):
+            directory.write(name, b"{}")
+        self.assertEqual(thin_out(directory, 1), 0)
+        place_at(str(root / "photos.tar")).write("holiday.jpg", b"1")
+        self.assertRaisesRegex(BackupFailed, "other files", place_at(str(root / "photos.tar")).alone().__enter__)
 
     def test_catalog_formats(self):
         """If this failed, a release would ignore fields that it does not know, or refuse a catalog that it can read."""

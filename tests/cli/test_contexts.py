@@ -193,7 +193,8 @@ class ContextTests(SynchronousTestCase):
 
     def test_a_password_that_has_changed(self) -> None:
         """If this failed, whoever interrupted `nebula secret rotate` would be locked out of the cluster."""
-        path, counts = os.path.join(self.folder, "admin.password"), ["old"]
+        old, new = "0" * 32, "1" * 32
+        path, counts = os.path.join(self.folder, "admin.password"), [old]
 
         def reach(_brokers: Any) -> str:
             password = cluster.login()["password"]
@@ -202,13 +203,31 @@ class ContextTests(SynchronousTestCase):
             return password
 
         self.patch(cluster, "_reach", reach)
-        contexts.write(path, "old\nnew\n")
+        contexts.write(path, f"{old}\n{new}\n")
         with mock.patch.dict(os.environ, {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": path}):
-            for now in ("old", "new", "new"):
+            for now in (old, new, new):
                 counts[0] = now
                 self.assertEqual(cluster.connect([("127.0.0.1", 1)]), now)
             counts[0] = "another"
             self.assertRaises(AuthenticationFailed, cluster.connect, [("127.0.0.1", 1)])
+
+    def test_the_users_password_file_is_not_changed(self) -> None:
+        """If this failed, a refused password would make a command reorder the lines of the user's file."""
+        for name, text in (("alice.password", "sesame\n# a comment\n"), ("../own", f"{'0' * 32}\n{'1' * 32}\n")):
+            contexts.write(path := os.path.join(self.folder, name), text)
+            self.assertFalse(contexts.take_next(path))
+            self.assertEqual(contexts.passwords(path), text.splitlines())
+
+    def test_the_node_of_a_context_is_removed(self) -> None:
+        """If this failed, commands would stop working after the first node is decommissioned."""
+        first, second, third = ((f"10.0.0.{number}", 7001) for number in (1, 2, 3))
+        self.good("context", "add", "prod", "10.0.0.1:7001")
+        for nodes in ([first, second, third], [third], [third]):
+            contexts.remember("one", nodes)
+        self.assertEqual((contexts.met(first), contexts.met(second)), (("one", [third, first]), None))
+        contexts.remember("two", [first])
+        contexts.remember("one", [third])
+        self.assertEqual(contexts.met(first), ("two", [first]))
 
     def test_an_address_of_a_known_cluster(self) -> None:
         """Broken: who is logged in, and names one node of that cluster, is told to set variables.

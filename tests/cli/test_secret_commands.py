@@ -66,6 +66,19 @@ class RotationTests(FakeClusterCase):
         self.rotate(0, "run `nebula login`")
         self.assertEqual((self.password.read_text(), self.authority.read_text()), before)
 
+    def test_the_users_ca_file_is_not_changed(self):
+        """If this failed, a rotation would overwrite a company's CA file, or forget a context of another name."""
+        for name in ("company.pem", "nebula/prod.pem"):
+            ca = self.file(name, "theirs")
+            login.keep((OLD,), (ADDRESS,), ca, "prod")
+            os.environ["NEBULA_PASSWORD_FILE"], self.ordered = contexts.password_path("prod"), []
+            self.after_order = lambda _node: security(self.ordered[0], waits={"n3": ""})
+            self.rotate(1)
+            self.assertIn(admin_password(self.ordered[0]), Path(contexts.password_path("prod")).read_text())
+            self.after_order = lambda _node: security(self.ordered[0])
+            self.rotate(0)
+            self.assertEqual(Path(ca).read_text(), "theirs")
+
     def test_a_password_of_ones_own_stays(self):
         """If this failed, a password that does not depend on the secret would get a successor that never works."""
         self.reports["security"] = security(OLD, first_login=False)
@@ -205,6 +218,22 @@ class LoginTests(CommandCase):
         self.assertEqual(contexts.passwords(context.password_file)[0], admin_password(OLD))
         self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["replaced"])
         self.log_in(0, "id", f"replaced the context for {ADDRESS}", options="--context prod -b 127.0.0.1:11551")
+
+    def test_the_current_context_can_stay(self):
+        """If this failed, a drill's login would send the nightly backup to another cluster, or do so silently."""
+        self.log_in(0, "id", without=["switch back"])
+        self.log_in(0, "id", "with -b new", options="--context new --no-switch")
+        self.assertEqual((contexts.chosen(), contexts.names()), ("admin", ["admin", "new"]))
+        self.log_in(0, "id", "nebula context use admin", options="--context new")
+        self.assertEqual(contexts.chosen(), "new")
+
+    def test_the_users_files_are_not_replaced(self):
+        """If this failed, a login would overwrite a password or a certificate that the user keeps beside contexts."""
+        os.mkdir(contexts.folder())
+        for name in ("a.pem", "b.password"):
+            path = self.file(f"nebula/{name}", "theirs")
+            self.log_in(1, "id", path, "nothing was saved", options=f"--context {name[0]}")
+            self.assertEqual((Path(path).read_text(), contexts.names()), ("theirs", []))
 
     def test_a_refused_certificate_with_and_without_another_ca(self):
         """If this failed, a login would be saved for nodes that the given CA has not signed."""

@@ -37,6 +37,14 @@ def client_authorities(secrets: Sequence[Secret]) -> bytes:
     return b"".join(Authority(secret, "clients").certificate.public_bytes(Encoding.PEM) for secret in secrets)
 
 
+def are_client_authorities(pem: bytes) -> bool:
+    """Whether a file has only such certificates as `client_authorities` returns."""
+    with suppress(ValueError):
+        subjects = {each.subject.rfc4514_string() for each in x509.load_pem_x509_certificates(pem)}
+        return subjects == {"CN=Nebula clients"}
+    return False
+
+
 def read_client_ca(path: str) -> Sequence[x509.Certificate]:
     """The CA certificates for clients. :raises StartRefused: the file holds none."""
     try:
