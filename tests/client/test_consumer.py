@@ -10,7 +10,7 @@ from nebula import wire
 from nebula.client.core.apis import FETCH
 from nebula.client.core.client import Consume
 from nebula.client.core.consumer import Consumer, one_by_one
-from nebula.errors.client import CorruptRecords, OffsetOutOfRange
+from nebula.errors.client import CorruptRecords, NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
 from tests.client.world import FakeLink, World
@@ -262,6 +262,42 @@ class ConsumerTests(SynchronousTestCase):
 
         world.body = refuse
         self.assertEqual(world.failure(world.loop.spawn(consumer(world).records(1, None))), "NotAuthorised")
+
+    def test_an_error_beside_a_backlog(self) -> None:
+        """If this failed, a busy consumer would stop reading a partition without an exception."""
+        world = filled()
+        world.topic("moons", 1)
+        world.logs["moons", 0].append(build_batch([(b"k", b"v", (), 1000)]))
+        real, refused = world.body, [True]
+
+        def refuse(number: int, request: wire.Request) -> dict[str, Any]:
+            body = real(number, request)
+            for topic in body["responses"] if request.api_key == FETCH and refused else ():
+                if topic["topic"] == "moons":
+                    topic["partitions"][0] |= {"error_code": 29, "records": None}
+            return body
+
+        world.body = refuse
+        reader = consumer(world, ("stars", "moons"))
+        world.run(1)
+        self.assertRaises(NotAuthorised, reader.poll, 1)
+        refused.clear()
+        world.run(10)
+        self.assertEqual({reader.poll(1)[0].topic for _ in range(2)}, {"stars", "moons"})
+
+    def test_lasting_errors_stop_no_other_partition(self) -> None:
+        """If this failed, a program that skips an error would never get the others, or the other records."""
+        world = filled()
+        world.topic("moons", 2)
+        reader = consumer(world, ("stars", "moons"))
+        for partition in (0, 1):
+            reader.seek(TopicPartition("moons", partition), 5)
+        world.run(5)
+        errors, offsets = set(), []
+        for _ in range(3):
+            errors.add(self.assertRaises(OffsetOutOfRange, reader.poll, 1).text[:7])
+            offsets += [record.offset for record in reader.poll(1)]
+        self.assertEqual((errors, offsets), ({"moons-0", "moons-1"}, [0, 1, 2]))
 
     def test_close(self) -> None:
         """If this failed, a program that waits on a closed consumer would wait for ever."""

@@ -73,6 +73,8 @@ class Consumer:
         self._fetcher = Fetcher(cluster, name, self._wake, self.outage)
         self._waiting: list[Promise[None]] = []
         self._turn = 0
+        self._has_raised = False
+        """Whether the last poll has raised the error of a partition."""
         self._bounded = False
         self.on_news: Callable[[], object] = int
         """Called when `poll` may have records or an error. A worker uses this instead of `wait`."""
@@ -150,6 +152,9 @@ class Consumer:
         """Return the fetched records, at most `max_records`.
         With `mark`, the records returned before now count as processed.
 
+        The error of a partition comes before the records of others, which may never run out. After an error, records
+        come first, so that a lasting error stops no other partition.
+
         :raises OffsetOutOfRange: a partition does not hold the next offset.
         :raises ClientError: another error stops the consumer.
         """
@@ -160,18 +165,23 @@ class Consumer:
             for each in positions:
                 each.take_back()
                 each.done = each.handed
+        first = self._turn % (len(positions) or 1)
+        in_turn = positions[first:] + positions[:first]
+        stopped = [] if self._has_raised else [each for each in in_turn if each.has_reached_error]
         records: list[Message] = []
-        for step in range(len(positions)):
-            each = positions[(self._turn + step) % len(positions)]
-            if each.has_records and len(records) < max_records:
+        for each in in_turn:
+            if not stopped and each.has_records and len(records) < max_records:
                 self._take(each, records, max_records, mark)
             each.settle()
-        self._turn += 1
+        if not stopped:
+            self._turn += 1
+        self._has_raised = False
         self.batch = records if mark else ()
         self._fetcher.pump_soon()
         if not records:
-            for each in positions:
+            for each in stopped or in_turn:
                 if each.error is not None:
+                    self._has_raised = True
                     raise self._deliver_error(each, each.error)
         return records
 

@@ -56,6 +56,7 @@ class ReadPosition:
     __slots__ = (
         "_at",
         "_chunks",
+        "_is_undecodable",
         "_records",
         "again",
         "base",
@@ -135,12 +136,14 @@ class ReadPosition:
         self._chunks: deque[Chunk] = deque()
         self._records: list[Message] = []
         self._at = 0
+        self._is_undecodable = False
+        """Whether the next response has turned out to be corrupt."""
 
     def seek(self, start: Start) -> None:
         """Continue from another offset. Fetched records are dropped."""
         self.token += 1
         self._chunks.clear()
-        self._records, self._at, self.held = [], 0, 0
+        self._records, self._at, self.held, self._is_undecodable = [], 0, 0, False
         self.start = start
         self.fetch_at = self.handed = self.done = self.taken = self.base = _known(start)
         self.error, self.failures, self.not_before, self.is_drained = None, 0, 0.0, False
@@ -197,6 +200,11 @@ class ReadPosition:
     def has_records(self) -> bool:
         return not self.paused and self.limit > 0 and (bool(self._chunks) or self._at < len(self._records))
 
+    @property
+    def has_reached_error(self) -> bool:
+        """Whether the partition has an error, and no records before it."""
+        return self.error is not None and (self._is_undecodable or not self.has_records)
+
     def take(self, max_records: int, mark: bool) -> list[Message]:
         """Return up to `max_records` records; they are decoded one response at a time.
         `mark` counts them as delivered to the program.
@@ -236,7 +244,9 @@ class ReadPosition:
         try:
             self._records = read(chunk.data, self.taken, self.tp, chunk.aborted)
         except InvalidBatch as bad:
+            self._is_undecodable = True
             raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {bad}") from bad
+        self._is_undecodable = False
         if self.stop is not None and chunk.end > self.stop:
             self._records = [record for record in self._records if record.offset < self.stop]
         self._at = 0
