@@ -30,6 +30,7 @@ IN_A_HEADING = {
     "corruption": "recovery.md",
     "decommission": "scaling.md",
     "disaster recovery": "backup.md",
+    "GDPR": "erasure.md",
     "exactly-once": "transactions.md",
     "failover": "reliability.md",
     "high availability": "reliability.md",
