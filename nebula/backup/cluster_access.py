@@ -204,6 +204,11 @@ class ClusterAccess:
             return int((require_report(self.client, "levels") or {}).get("finalized", 0))
         return 0
 
+    def has_tier(self) -> bool:
+        """Whether a running node has tiered storage."""
+        configs = (self.client.node_configs(node.id) for node in self.client.nodes() if node.running)
+        return any("nebula.tier" in each and each["nebula.tier"].value for each in configs)
+
     def record_backup(self, made: str) -> None:
         """Tell the cluster that it has a complete backup, if it keeps that time. :raises ClientError: it refuses."""
         if self.level() >= BACKUP_TIME:

@@ -73,13 +73,12 @@ def defaults_to_set(cluster: ClusterAccess, catalog: Catalog, notes: list[str]) 
     with suppress(NotAuthorised):  # this user cannot set them either
         here = cluster.defaults()
         now_ms, then_ms = (int(in_force(GRACE_PERIOD, each)) for each in (here, defaults))
-        nodes = (node.id for node in cluster.client.nodes() if node.running)
-        if then_ms < now_ms and any(cluster.client.node_configs(node)["nebula.tier"].value for node in nodes):
+        if then_ms < now_ms and cluster.has_tier():
             del defaults[GRACE_PERIOD.name]
             notes.append(
                 f"this cluster keeps its grace period of {format_duration(now_ms / 1000)}. The source's is shorter, "
                 "and would delete objects earlier. To see which, run `nebula tier purge`; to set it, "
-                f"`nebula tier grace {then_ms}ms --yes`"
+                f"`nebula tier grace {then_ms}ms`"
             )
     return defaults
 

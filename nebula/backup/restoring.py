@@ -261,6 +261,23 @@ class Restorer:
                 self.missing[f"missing from the backup: {what}"] = None
         return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
 
+    def check_groups(self, wishes: list[TopicToRestore], is_whole: bool) -> None:
+        """:raises BackupFailed: a group whose positions are to be set has members."""
+        topics = {wish.name for wish in wishes} if is_whole else self._returned(wishes)
+        closed = topics - self._opened - self._refused
+        self._closed.check_groups_are_stopped(self._catalog, closed, not is_whole or bool(self._opened))
+
+    def _returned(self, wishes: list[TopicToRestore]) -> set[str]:
+        """The topics that return to the backup's cluster under their own names."""
+        return {name for name, into in wishes if name == into and self._cluster_id == self._catalog.cluster}
+
+    def check_tier(self, wishes: list[TopicToRestore]) -> None:
+        """For a dry run, name as missing the tiered storage that a cluster without a tier would refuse."""
+        tiered = [each.into for each in wishes if self._own(each).get(TIERED) == "true"]
+        if tiered and not self._cluster.has_tier():
+            why = f"this cluster has no tier. Start its nodes with --tier, or add -c {TIERED}=false"
+            self.missing[f"tiered storage for {join_faults(tiered, ', ')} ({why})"] = None
+
     def _include_tier(self, names: set[str]) -> None:
         """Find the ranges that tiered topics have in the bucket, and adjust their offsets."""
         tier = self._tier
@@ -534,6 +551,7 @@ class Restorer:
 
     def finish(self, wishes: list[TopicToRestore], is_whole: bool) -> None:
         """Restore all that refers to the filled topics, and open them. `is_whole`: no topics were named."""
+        self.check_groups(wishes, is_whole)
         if is_whole:
             self.groups()
             self.access()
@@ -642,7 +660,7 @@ class Restorer:
         """Set the missing positions in the topics that return to the backup's cluster under their own names. Name the
         other groups."""
         self.check_cluster()
-        returned = {name for name, into in wishes if name == into and self._cluster_id == self._catalog.cluster}
+        returned = self._returned(wishes)
         others = {wish.name for wish in wishes} - returned
         left = self._positions(returned, only_missing=True)
         for what in left:

@@ -211,7 +211,7 @@ remote.log.delete.on.disable boolean default=false since=4 shortcuts=both
   Must be true to set remote.storage.enable back to false, which deletes the records that are only in the bucket.
 nebula.restoring boolean default=false since=3
   Set by `nebula backup restore` while it fills the topic. The topic then accepts only batches from a backup, at their original offsets.
-  Producers retry until the restore is finished.
+  Producers retry until the restore is finished, and so do share groups, and consumer groups that have no offset yet.
 nebula.mirror string default= since=5
   Set by `nebula mirror create` and removed by `nebula mirror promote`: the mirror that fills the topic, and the id of the source's topic.
   Producers get a retriable error meanwhile.

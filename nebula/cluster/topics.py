@@ -115,6 +115,11 @@ class Topic:
         return self.holds_schedules or self.name in INTERNAL
 
     @property
+    def is_restoring(self) -> bool:
+        """Whether a restore is filling it, and has yet to set the positions of its groups."""
+        return self.own.get("nebula.restoring") == "true" and "nebula.mirror" not in self.own
+
+    @property
     def copies_offsets(self) -> bool:
         """Whether its records keep the offsets that they have elsewhere, so that nothing else may take an offset."""
         return self.own.get("nebula.restoring") == "true" or "nebula.mirror" in self.own

@@ -324,6 +324,8 @@ class MemoryCase(TextCase):
             wishes = restorer.use_uploaded_schemas(plan.schemas, wishes)
         restorer.compare_defaults(wishes, not topics)
         offsets, progress = restorer.check_topics(wishes), []
+        if not keep_closed:
+            restorer.check_groups(wishes, not topics)
         restorer.topics(wishes, progress.append)
         if not keep_closed:
             restorer.finish(wishes, not topics)

@@ -503,9 +503,9 @@ class PlaceTests(SynchronousTestCase):
             first, second = place_at(path), place_at(path)
             with first.alone():
                 self.assertIn("another", str(self.assertRaises(BackupFailed, second.alone().__enter__)))
-                first.write("a", b"1")
+                first.write("topics/a", b"1")
             with second.alone():
-                second.write("b", b"2")
+                second.write("topics/b", b"2")
             self.assertEqual([place_at(path).read(name) for name in place_at(path).names()], [b"1", b"2"])
 
     def test_a_full_disk(self):

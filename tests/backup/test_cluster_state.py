@@ -8,10 +8,11 @@ from unittest import mock
 from nebula.backup import schedule_reconciliation
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress, StoredOffset
+from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.backup.schedule_reconciliation import hold_mirror, reconcile
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.state_writer import StateWriter
-from nebula.client import Node
+from nebula.client import GroupRow, Node
 from nebula.client.core.acls import Acl
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
 from nebula.cluster.mirrors import MIRROR
@@ -223,6 +224,36 @@ class StateTests(MemoryCase):
         self.back_up()
         before(self.new, "begin_share", GroupNotEmpty())
         self.restore(notes=["share group q has members"])
+
+    def test_groups_with_members_stop_a_restore(self):
+        """If this failed, running consumers would process a restored topic again."""
+        self.back_up()
+        for name in (*self.old.committed, *self.old.shares):
+            self.new = MemoryCluster("old")
+            self.new.groups = lambda name=name: [GroupRow(name, "Stable", ""), GroupRow("other", "Stable", "")]
+            for topics in ((), ("t",)):
+                self.assertRaisesRegex(BackupFailed, f"have members: {name}. Stop", self.restore, *topics)
+            self.assertEqual(self.new.topics(), [])
+            self.restore("t=copy", notes=None)
+
+    def test_members_that_join_during_a_restore(self):
+        """If this failed, the topic would open without its groups' positions."""
+        self.back_up()
+        before(self.new, "put_back", lambda: setattr(self.new, "groups", lambda: [GroupRow("q", "Stable", "share")]))
+        self.assertRaisesRegex(BackupFailed, "have members: q", self.restore)
+        self.assertIn(RESTORING, self.new.topic().configs)
+        del self.new.groups, self.new.put_back
+        self.restore(notes=None)
+        self.assertEqual(self.new.share_starts("q"), self.old.share_starts("q"))
+
+    def test_a_dry_run_without_a_tier(self):
+        """If this failed, a dry run would pass, and the restore would fail after hours."""
+        catalog = self.back_up().catalog
+        for value, tier, missing in (("true", "", 1), ("false", "", 0), ("true", "s3://b/p", 0)):
+            self.new.set_node_configs(1, {"nebula.tier": tier})
+            restorer = Restorer(self.new, self.place, catalog, {"remote.storage.enable": value})
+            restorer.check_tier([TopicToRestore("t", "t")])
+            self.assertEqual(len(restorer.missing), missing)
 
     def test_a_config_that_needs_another_one(self):
         """If this failed, a valid config would be reported as refused because of the order of its requests."""

@@ -19,7 +19,6 @@ from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, Ca
 from nebula.backup.checking import batches_between
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.making import thin_out
-from nebula.backup.making import thin_out
 from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
 from nebula.model import DecodeError
 from tests.backup.memory_cluster import MemoryCase, before

@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     )
     Answered = TypeVar("Answered", bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics)
 
+UNSTABLE_SINCE = 7
+"""The first version of OffsetFetch whose clients retry UNSTABLE_OFFSET_COMMIT."""
 BY_ID = 10
 """The first version of OffsetCommit and OffsetFetch with topic IDs."""
 ADDS_SINCE = 5
@@ -225,6 +227,8 @@ class OffsetApi:
             try:
                 await self._confirm_topic_ids(name, asked)
                 shard = await self._confirmed(name, group.get("member_id"), group.get("member_epoch", -1))
+                if version < UNSTABLE_SINCE and self._unrestored(shard.groups.get(name), asked, caller):
+                    raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS)
             except GroupError as refused:
                 # From version 2, Kafka sets the error only on the group. aiokafka (version 3) checks only the
                 # partitions, and would reset its position. It also retries only one of the two codes for a moved
@@ -290,7 +294,7 @@ class OffsetApi:
         """The group's offsets in topics that the caller may describe.
         `stable` withholds those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
-        unstable = group.offsets.waiting if group is not None and stable else ()
+        unstable: Container[tuple[str, int]] = group.offsets.waiting if group is not None and stable else ()
         meant = {
             tp: offsets[tp]
             for tp in _partitions(asked, offsets)
@@ -303,12 +307,31 @@ class OffsetApi:
                 for name, same in topics
                 if self._seen(caller, name)
             ]
+        if unrestored := self._unrestored(group, asked, caller):
+            unstable = unrestored.union(tp for tp in _partitions(asked, offsets) if tp in unstable)
         rows = []
         for topic in asked:
             seen = self._seen(caller, topic["name"])
             code = 0 if seen else errors.TOPIC_AUTHORIZATION_FAILED
             rows.append(_fetched(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
         return rows
+
+    def _unrestored(
+        self, group: AnyGroup | None, asked: Sequence[bodies.OffsetFetchRequestTopics] | None, caller: Caller
+    ) -> set[tuple[str, int]]:
+        """The requested partitions for which a restore may still set the group's offset. Without one, a consumer would
+        reset its position, and repeat or skip records."""
+        offsets = group.offsets if group is not None else {}
+        closed = [
+            row
+            for row in asked or ()
+            if (topic := self.cluster.topic(row["name"])) and topic.is_restoring and self._seen(caller, topic.name)
+        ]
+        return {
+            tp
+            for tp in _partitions(closed, offsets)
+            if tp not in offsets or not self.cluster.is_current_topic(tp[0], offsets[tp])
+        }
 
     def _seen(self, caller: Caller, topic: str) -> bool:
         return self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)

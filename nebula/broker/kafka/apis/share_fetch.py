@@ -343,6 +343,8 @@ class ShareApi:
         if topic is None:
             raise CallRefused(errors.UNKNOWN_TOPIC_ID)
         self.authorizer.require(caller, Operation.READ, Resource.TOPIC, topic.name)
+        if topic.is_restoring:  # the group would start without the position that the restore has yet to set
+            raise CallRefused(errors.NOT_LEADER_OR_FOLLOWER, f"The topic {topic.name} is being restored.")
         return self.shares.get(ShareKey(group, topic.topic_id, tp.number), self.partitions.leader(topic, tp.number))
 
     async def acknowledge(

@@ -1,7 +1,7 @@
 """The APIs of classic groups, and those that commit, fetch and delete offsets."""
 
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.commands import DeleteTopic, SetConfigs
+from nebula.cluster.commands import DeleteTopic, EditConfigs, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.groups.records import OffsetWriter
 from nebula.cluster.mirrors import MIRROR
@@ -63,6 +63,18 @@ class ClassicGroupTests(GroupTestCase):
             self.ask("LeaveGroup", group_id="g", members=[member, {"member_id": "x"}]), errors.UNKNOWN_MEMBER_ID
         )
         self.assert_errors(self.ask("Heartbeat", **member), errors.UNKNOWN_MEMBER_ID)
+
+    def test_a_group_waits_for_the_offset_that_a_restore_sets(self):
+        """If this failed, a consumer would reset its position, and process a restored topic again."""
+        asked = {"group_id": "g", "topics": [{"name": "t", "partition_indexes": [0]}]}
+        self.assert_ok(self.ask("OffsetFetch", 7, **asked))
+        self.node.submit(EditConfigs("topic", "t", (("nebula.restoring", "set", "true"),)))
+        self.assert_errors(self.ask("OffsetFetch", 7, **asked), errors.UNSTABLE_OFFSET_COMMIT)
+        self.assertEqual(self.ask("OffsetFetch", 5, **asked)["error_code"], errors.COORDINATOR_LOAD_IN_PROGRESS)
+        self.assertEqual(self.offsets(), [])
+        self.commit(1)
+        for version in (5, 7):
+            self.assertEqual(values(self.assert_ok(self.ask("OffsetFetch", version, **asked)), "committed_offset"), [1])
 
     def test_only_an_empty_group_is_deleted(self):
         """If this failed, running consumers or another group would lose their offsets."""

@@ -66,6 +66,17 @@ class QueueTestCase(ApiTestCase):
         return self.ask("DeleteShareGroupOffsets", group_id="g", topics=[{"topic_name": "t"}])
 
 
+class RestoreTests(QueueTestCase):
+    def test_a_queue_waits_for_the_position_that_a_restore_sets(self):
+        """If this failed, workers would run the finished jobs of a restored topic again."""
+        self.configure(RESET.name, "earliest")
+        self.node.submit(EditConfigs("topic", "t", (("nebula.restoring", "set", "true"),)))
+        self.assert_errors(self.wait(self.request()), errors.NOT_LEADER_OR_FOLLOWER)
+        self.assert_ok(self.reset(2))
+        self.node.submit(EditConfigs("topic", "t", (("nebula.restoring", "delete", None),)))
+        self.assertEqual(self.acquire(), [2])
+
+
 class GroupAuthorizationTests(QueueTestCase):
     def test_subscriptions_and_descriptions_need_an_acl_on_the_topic(self):
         """If this failed, an ACL on a group would reveal any topic's partitions and offsets."""
