@@ -75,5 +75,5 @@ async def _check_start(replica: Replica, topic: Topic, source_start: Offset, now
         raise MirrorRefused(
             f"it exists here with older records, offsets {replica.log_start} to {source_start - 1} of {replica.tp},"
             " which the mirror would delete. Back them up to a place that is not the tier if you need them, and delete"
-            f" them with `nebula topic trim {topic.name} {replica.tp.partition} {source_start} --yes`"
+            f" them with `nebula topic trim {topic.name} {replica.tp.partition} {source_start}`"
         )

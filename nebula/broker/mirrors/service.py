@@ -4,8 +4,9 @@ metrics and health problems."""
 from __future__ import annotations
 
 import re
+import shlex
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -39,7 +40,7 @@ from nebula.broker.mirrors.calls import (
     request_promotion,
     request_promotion_accepting,
 )
-from nebula.broker.mirrors.comparison import ACCEPTABLE, LASTING, NEEDS_FENCE, Comparison
+from nebula.broker.mirrors.comparison import ACCEPTABLE, LASTING, NEEDS_FENCE, Comparison, some
 from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.mirrors.polled_jobs import PolledJobs
 from nebula.broker.mirrors.promotion import PromotionFinisher, hold_commands
@@ -66,9 +67,10 @@ from nebula.broker.services.operations import (
     ReportAcl,
     ReportRequest,
 )
-from nebula.broker.services.problems import HealthProblem
+from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.broker.services.service import NodeService
 from nebula.cluster.commands import EditConfigs
+from nebula.cluster.configs import FENCED
 from nebula.cluster.mirrors import (
     MIRROR,
     NO_LOSSES,
@@ -603,7 +605,8 @@ class Mirrors(NodeService):
 
     def problems(self) -> Iterator[HealthProblem]:
         """The health problems of the mirrors as a whole, and of the partitions that this node leads."""
-        for name in self._cluster.state.mirrors.active:
+        yield from _fence_problems(self._cluster.state.topics.topics.values())
+        for name, mirror in self._cluster.state.mirrors.active.items():
             problem = partial(_problem, name)
             inspect = f"See `nebula mirror status {name}`."
             running = self._running.get(name)
@@ -614,6 +617,9 @@ class Mirrors(NodeService):
             synchronizer = running.synchronizer
             if synchronizer.error and self._clock.seconds() - synchronizer.succeeded_at >= FAILING_S:
                 yield problem(name, f"topics and groups are not being copied: {synchronizer.error}", inspect)
+            if synchronizer.switched_back:
+                text = f"topics are not copied since the switch back to the source: {some(synchronizer.switched_back)}"
+                yield problem(name, text, f"To copy them again, run `{_readopt_command(mirror)}`.")
             for topic, why in synchronizer.left_out.items():
                 yield problem(topic, f"topic {topic} is not mirrored: {why}", inspect)
             for replica, row in self._rows_here(name):
@@ -630,7 +636,7 @@ class Mirrors(NodeService):
         lag = row["lag_seconds"] or 0.0
         copy_again = (
             "To copy the topic again, back it up if you need its records, and run "
-            f"`nebula topic delete {row['topic']} --yes`."
+            f"`nebula topic delete {row['topic']}`."
         )
         if row["state"] == "stopped":
             yield problem(tp, f"{tp} is stopped and keeps its records: {row['reason']}", copy_again)
@@ -655,7 +661,35 @@ class Mirrors(NodeService):
 
 
 def _not_synchronized(error: str) -> SynchronizationStatus:
-    return {"contact_seconds": None, "error": error, "notes": [], "obstacles": [error] if error else [], "report": []}
+    return {
+        "contact_seconds": None,
+        "error": error,
+        "unmirrored_topics": 0,
+        "notes": [],
+        "obstacles": [error] if error else [],
+        "report": [],
+    }
+
+
+def _fence_problems(topics: Iterable[Topic]) -> Iterator[HealthProblem]:
+    """Yield a problem if this cluster has fenced topics. A mirror that adopts them removes the fence."""
+    if fenced := [topic.name for topic in topics if topic.own.get(FENCED) == "true"]:
+        first = min(fenced)
+        yield health_problem(
+            "mirror",
+            first,
+            f"These topics are fenced for the promotion of another cluster, and refuse producers: {some(fenced)}.",
+            "To follow that cluster, create a mirror of it here. If it has not taken over, open each topic, as with "
+            f"`nebula topic alter {first} --unset {FENCED}`.",
+        )
+
+
+def _readopt_command(mirror: SetMirror) -> str:
+    """The command that keeps a mirror's options, and adds --readopt."""
+    words = ["nebula", "mirror", "create", mirror.name, "--readopt"]
+    for option, pattern in (("--topics", mirror.topics), ("--groups", mirror.groups)):
+        words += [option, pattern] if pattern != ".*" else []
+    return shlex.join(words + (["--users"] if mirror.users else ["--access"] if mirror.access else []))
 
 
 def _problem(mirror: str, about: str, text: str, todo: str) -> HealthProblem:

@@ -82,6 +82,9 @@ class MirrorSynchronizer:
         self.error = ""
         self.left_out: dict[str, str] = {}
         """The topics that match the pattern and are not mirrored, and why."""
+        self._promoted: Collection[str] = ()
+        self.switched_back: Collection[str] = ()
+        """The topics that are not mirrored because of an earlier promotion, although the source is in use again."""
         self._latest = Comparison(self._clock.seconds(), is_complete=False)
         self._latest.add("checking", "the source has not been examined yet")
 
@@ -106,6 +109,7 @@ class MirrorSynchronizer:
         return {
             "contact_seconds": None if self._contact_at is None else round(self._clock.seconds() - self._contact_at, 1),
             "error": self.error,
+            "unmirrored_topics": len(self.left_out) + len(self._promoted),
             "notes": limited(self._latest.notes, "note"),
             "obstacles": self._latest.blocking(self._accepted if self._is_promoting else ()),
             "report": self._latest.report(()),
@@ -175,6 +179,7 @@ class MirrorSynchronizer:
             )
         sources = await self._topic_copy.copy(found)
         self.left_out = self._topic_copy.left_out
+        self._promoted, self.switched_back = self._topic_copy.promoted, self._topic_copy.switched_back
         rows, logs = await self._peers.partitions(self._name)
         self._topic_copy.compaction.note_lags(rows, self._clock.seconds())
         if mirror.groups:

@@ -23,7 +23,7 @@ from nebula.client.core.admin import Config
 from nebula.client.core.cluster import KnownTopic
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
-from nebula.cluster.configs import FENCED, FENCED_BY, INT64_MAX, BadConfig, effective_config, find_definition
+from nebula.cluster.configs import FENCED, FENCED_BY, INT64_MAX, BadConfig, effective_config, find_definition, is_tiered
 from nebula.cluster.equality import config_differences, inherited_differences, missing_partitions
 from nebula.cluster.mirrors import (
     MIRROR,
@@ -49,6 +49,11 @@ LOCAL_CONFIGS = re.compile(
     r"|nebula\.(mirror|mirror\.promotion|restoring|schedules\.unreconciled|tier\..*)"
 )
 """Topic configs that each cluster has for itself: those about replication and tiering."""
+TIERED = "remote.storage.enable"
+UNTIERED = (
+    "tiered at the source, and not here, so all records that retention keeps stay on the disks. "
+    f"If this cluster has a tier, set {TIERED}=true and the local.retention configs"
+)
 SET_FOR_TOPIC = 1
 TIMESTAMP_DIFFERENCE = "message.timestamp.difference.max.ms"
 """Kafka's only limit for timestamps before 3.6. Until 4.0 it applies unless the two newer ones are set."""
@@ -70,6 +75,8 @@ class CopiedConfigs:
     """The id of the cluster that the source's topic has followed before its promotion."""
     is_fenced: bool = False
     """Whether the source's topic is fenced."""
+    is_tiered: bool = False
+    """Whether the source's topic uses tiered storage."""
 
 
 def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str]) -> CopiedConfigs:
@@ -82,6 +89,7 @@ def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str])
     given.pop(FENCED_BY, None)
     copied = CopiedConfigs(promoted_from=(promoted and promoted.value) or "")
     copied.is_fenced = fence is not None and fence.value == "true"
+    copied.is_tiered = TIERED in given and given[TIERED].value == "true"
     for key, config in given.items():
         is_own = config.source == SET_FOR_TOPIC
         if config.value is None or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
@@ -127,6 +135,10 @@ class TopicCopy:
         self._matches = re.compile(self._mirror.topics).fullmatch
         self.left_out: dict[str, str] = {}
         """The topics that match the pattern and are not mirrored, and why."""
+        self.promoted: set[str] = set()
+        """The matching topics that were promoted earlier, and stay open."""
+        self.switched_back: set[str] = set()
+        """Those of them that the source has taken over again."""
         self.configs: dict[str, CopiedConfigs] = {}
         """The configs of each mirrored topic, as last read. The topic that was read longest ago comes first."""
         self.compaction = CompactionChanges()
@@ -170,7 +182,7 @@ class TopicCopy:
         if promoted:
             text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
             found.notes.append(f"{text}: {some(promoted)}")
-            await self._compare_promoted(promoted, found)
+        self.promoted, self.switched_back = promoted, await self._compare_promoted(promoted, found)
         if promoted.issuperset(matching) and not mirrored_topics(self._cluster.state.topics, self._name):
             nothing = f"no topic that the mirror may read at the source matches {self._mirror.topics!r}"
             found.add(
@@ -209,9 +221,10 @@ class TopicCopy:
             text = "topics exist only here, and stay as they are. If they were deleted at the source, delete them here"
             found.notes.append(f"{text}: {some(leftovers)}")
 
-    async def _compare_promoted(self, promoted: set[str], found: Comparison) -> None:
-        """Report the promoted topics that the source has taken over again.
+    async def _compare_promoted(self, promoted: set[str], found: Comparison) -> set[str]:
+        """Report and return the promoted topics that the source has taken over again.
         Their newer records are there, and are not copied."""
+        switched_back = set()
         names = sorted(promoted)[: None if found.is_complete else CONFIGS_PER_ROUND]
         describe = self._client.core.admin.configs
         outcomes = await concurrently([partial(self._client.call, partial(describe, name)) for name in names])
@@ -220,6 +233,8 @@ class TopicCopy:
                 found.add("topics", f"promoted earlier, and not compared ({describe_error(described)})", name)
             elif PROMOTED in described and described[PROMOTED].value == self._peers.cluster_id:
                 found.add("topics", "switched back to the source, and not mirrored without --readopt", name)
+                switched_back.add(name)
+        return switched_back
 
     def _filled_by(self, name: str) -> str:
         """The mirror that fills a topic; empty if there is none."""
@@ -259,7 +274,9 @@ class TopicCopy:
         """The topics and configs that are left out. Topics with the same note share it."""
         topics: dict[str, list[str]] = {}
         for name, copied in self.configs.items():
-            for note in copied.notes:
+            here = self._cluster.topic(name)
+            is_untiered = copied.is_tiered and here is not None and not is_tiered(here.configs)
+            for note in (*copied.notes, *([UNTIERED] if is_untiered else [])):
                 topics.setdefault(note, []).append(name)
         left_out = [f"topic {name} is not mirrored: {why}" for name, why in self.left_out.items()]
         return left_out + [f"{note}. Topics: {some(names)}" for note, names in sorted(topics.items())]

@@ -39,6 +39,7 @@ class SynchronizationStatus(TypedDict):
 
     contact_seconds: Annotated[float | None, "the time since the source last responded; null if that is unknown"]
     error: Annotated[str, "why the latest copy failed; otherwise empty"]
+    unmirrored_topics: Annotated[int, "the number of topics that match the pattern, and are not copied"]
     notes: Annotated[list[str], "topics, configs, groups and users that were not copied"]
     obstacles: Annotated[list[str], "the conditions that a planned promotion would wait for"]
     report: Annotated[list[str], "what was compared, accepted and left out; for a promoted mirror, by its promotion"]

@@ -74,7 +74,7 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "The topic {{ $labels.about }} accepts no records until its restore is finished. "
      "If `nebula backup restore` has exited, rerun it."),
     ("NebulaMirrorProblem", _health_problem("mirror"), "1m",
-     "The mirror of {{ $labels.about }} is stopped, is far behind, or has missed records. Run `nebula mirror status`."),
+     "{{ $labels.about }} is fenced, or its mirror is stopped, far behind or incomplete. `nebula doctor` says why."),
     ("NebulaSchedulesLate", _health_problem("schedule"), "1m",
      "Scheduled records for {{ $labels.about }} are late. `nebula doctor` says why."),
     ("NebulaGroupUnread", _health_problem("group"), "10m",

@@ -51,7 +51,12 @@ class SelectionTests(TopicCase):
         self.follow()
         self.assertEqual(self.mirrored(), set())
         self.assert_obstacles(r"switched back.*: orders \[topics\]", "every matching topic was promoted earlier")
+        (problem,) = self.mirrors.problems()
+        self.assertRegex(problem["text"], "not copied since the switch back to the source: orders")
+        self.assertRegex(problem["todo"], r"`nebula mirror create \w+ --readopt --groups ''`")
+        self.assertEqual(self.status()["unmirrored_topics"], 2)
         self.follow(topics="orders", readopt=True)
+        self.assertEqual((self.problems(), self.status()["unmirrored_topics"]), ("", 0))
         self.assertEqual((self.mirrored(), self.configs("bills")), ({"orders"}, {PROMOTED: "the-source"}))
 
     def test_no_note_without_a_reason(self):
@@ -60,6 +65,20 @@ class SelectionTests(TopicCase):
         self.node.create("old", **{FENCED: "true"})
         self.follow(topics="o.*")
         self.assertRegex(self.notes(), r"\Atopics exist only here.*: old\nno group is copied.*\Z")
+
+    def test_a_fence_is_a_problem(self):
+        """If this failed, a cluster that refuses all producers would count as healthy."""
+        self.assertEqual(self.problems(), "")
+        self.node.create("orders", **{FENCED: "true"})
+        self.assertRegex(self.problems(), "fenced.*: orders")
+        self.follow()
+        self.assertEqual(self.problems(), "")
+
+    def test_a_copy_that_is_not_tiered(self):
+        """If this failed, a topic with unlimited retention would fill the standby's disks without a note."""
+        self.source.topics["orders"].configs["remote.storage.enable"] = "true"
+        self.follow()
+        self.assertRegex(self.notes(), "tiered at the source, and not here.*Topics: orders")
 
     def test_readoption_matches_whole_names(self):
         """If this failed, --readopt would unprotect other promoted topics, or an unreadable one would pass."""
