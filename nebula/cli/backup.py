@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli import names
+from nebula.cli import advice, names
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
@@ -231,6 +231,7 @@ def restore(
 
     If PLACE is a cluster's --tier, everything that was uploaded is restored too, even if there is no backup.
 
+    Stop the consumers of the groups that read these topics first, so that their positions can be restored.
     Records keep their offsets and timestamps. If the command is interrupted, rerun it. Data that is corrupt in the
     backup or rejected by the cluster is skipped and reported; the command then exits with status 1.
     """
@@ -261,6 +262,8 @@ def restore(
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)
         offsets = restoring.check_topics(wishes)
+        if not keep_closed:
+            restoring.check_groups(wishes, is_whole=not topics)
         differences = restore_notes(catalog, asked, client.cluster_id(), len(client.nodes()))
         for note in (*differences, *plan.notes, *restoring.notes):  # now, because the rest may take hours
             _print_note(note)
@@ -269,6 +272,8 @@ def restore(
         if dry_run:
             what = f"{format_count(offsets, 'offset')} of the cluster {catalog.cluster} {source}"
             click.echo(printable(f"would restore {what}: {join_faults(_names(wishes), ', ') or 'no topic'}"))
+            advice.print_cluster()
+            restoring.check_tier(wishes)
         else:
             with progress("restoring", offsets) as on_progress:
                 restoring.topics(wishes, on_progress)

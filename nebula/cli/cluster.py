@@ -13,7 +13,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from nebula.addresses import address_hint, bare_host, text_of
-from nebula.cli import contexts
+from nebula.cli import advice, contexts
 from nebula.text_files import UnclearText, first_line, is_public
 
 if TYPE_CHECKING:
@@ -52,6 +52,8 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
         return [CompletionItem(name) for name in contexts.names(incomplete)]
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> list[tuple[str, int]]:
+        if ctx is not None and isinstance(param, click.Option) and param.name == advice.PARAMETER:
+            advice.note_cluster(ctx, "" if isinstance(value, list) else str(value).strip())
         if isinstance(value, list):
             return value
         if ":" not in str(value):

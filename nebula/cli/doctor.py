@@ -17,12 +17,14 @@ import click
 from nebula.addresses import text_of
 from nebula.broker.services.problems import ProblemKind
 from nebula.cli import replica_moves
+from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, contact_error, ignored_http, together
 from nebula.cli.doctor_kafka import examine
 from nebula.cli.doctor_security import how_secured
 from nebula.cli.findings import Finding
 from nebula.cli.output import format_count, output_option, printable, show, slowly
 from nebula.cli.reports import cluster_report, fetch_report, further_report, leaving_out, reporter_id
+from nebula.cli.retention_holds import largest_holds
 from nebula.cli.running import UNHEALTHY
 from nebula.cli.upgrade import behind, has_first_release, upgrade_levels
 from nebula.cluster.placement import DEFAULT_REPLICAS
@@ -100,6 +102,7 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         reason = " ".join(reasons)
         advice = RESCUE_RECORDS if NO_QUORUM_LEFT in reason else WITHOUT_QUORUM
         findings, has_verdict = [Finding("bad", "cluster", None, reason, advice)], True
+    findings = [each._replace(text=with_cluster(each.text), do=each.do and with_cluster(each.do)) for each in findings]
     if output == "json":
         click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
     elif verbose or not has_verdict:
@@ -264,7 +267,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
             yield f"{finding.node or finding.check}: {finding.text.removesuffix('.') if todo else finding.text}{todo}"
     yield from sorted({finding.text for finding in others if finding.check == "kernel" and finding.status != "ok"})
     if first.status != "ok" or max(named.values(), default=0) > GROUPS:
-        yield "Details: nebula doctor -v"
+        yield with_cluster("Details: nebula doctor -v")
 
 
 def _findings(
@@ -290,6 +293,9 @@ def _findings(
         client, [node for node in report["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
     )
     yield from _groups(client, reporter_id(report) or None)
+    is_filling = any(each["kind"] == "disk" for each in report.get("troubles", ()))
+    if is_filling or any(node.get("disk_full") for node in report["nodes"]):
+        yield from largest_holds(client)
     yield from _placement(client, report["nodes"])
     yield from _backups(client, reporter_id(report) or None)
 

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import (
     REPORT_TIMEOUT_S,
@@ -48,18 +49,18 @@ def explain(name: str, brokers: Any) -> None:
         try:
             lines = _topic(client, topic, number, called) if topic in topics else None
             if lines is not None and _waits_for_restore(client, topic):
-                click.echo(
+                _print(
                     f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
                 )
             if lines is not None and (mirror := _config(client, topic, "nebula.mirror").partition("/")[0]):
-                click.echo(
+                _print(
                     f"{topic} is a mirror, and accepts no records until its promotion. "
                     f"Run `nebula mirror status {mirror}`."
                 )
             for line in lines or _group(client, name):
-                click.echo(printable(line))
+                _print(line)
             if lines is not None and _is_group(client, name):
-                click.echo("\n".join(["", *map(printable, _group(client, name))]))
+                _print("", *_group(client, name))
             note_priority_topics(client, topic)
         except InvalidGroup as none:
             near = difflib.get_close_matches(name, [*topics, *(each.name for each in client.groups())], 1, 0.6)
@@ -83,6 +84,10 @@ def _config(client: Any, topic: str, name: str) -> str:
     except ClientError:
         return ""
     return (config.value or "") if config is not None else ""
+
+
+def _print(*lines: str) -> None:
+    click.echo(with_cluster("\n".join(map(printable, lines))))
 
 
 def _waits_for_restore(client: Any, topic: str) -> bool:
@@ -203,7 +208,7 @@ def _held_up(client: Any, tp: TopicPartition) -> Iterator[str]:
             state = f"transaction {name} has been open for {open_for}, and times out after {timeout}"
         else:
             state = f"a transaction of producer {name} is hanging, and no coordinator will end it"
-        abort = f"To abort it now, which discards its records, run `nebula txn abort {name} --yes`."
+        abort = f"To abort it now, which discards its records, run `nebula txn abort {name}`."
         yield f"read_committed consumers are blocked at offset {first}: {state}. {abort}"
 
 

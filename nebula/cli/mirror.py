@@ -15,6 +15,7 @@ from typing import Any
 
 import click
 
+from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show, show_one, table
@@ -138,7 +139,7 @@ def status(name: str | None, partitions: bool, brokers: Any, output: str) -> Non
     elif output == "json":
         show_one(found[0], output)
     else:
-        click.echo("\n".join(_description(found[0], partitions)))
+        click.echo(with_cluster("\n".join(_description(found[0], partitions))))
 
 
 def _description(found: dict[str, Any], partitions: bool) -> Iterator[str]:
@@ -152,6 +153,8 @@ def _description(found: dict[str, Any], partitions: bool) -> Iterator[str]:
         lag = f"has an unknown lag in {format_count(unknown, 'partition')}" if unknown else "has an unknown lag"
     else:
         lag = f"is {format_count(found['lag_records'], 'record')} behind"
+    if unmirrored := found.get("unmirrored_topics"):
+        lag += f", and leaves out {format_count(unmirrored, 'matching topic')}"
     yield f"{found['name']} {lag}; last contact: {contact}"
     rows = found["partitions"] if partitions else _by_topic(found["partitions"])
     yield from (
@@ -237,7 +240,7 @@ def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], bro
         show_one(result, output)
     else:
         lines = [*result["report"], *(f"obstacle: {each}" for each in result["obstacles"])]
-        click.echo("\n".join(map(printable, lines)))
+        click.echo(with_cluster("\n".join(map(printable, lines))))
     if result["obstacles"]:
         raise click.ClickException(f"{name} is not verified: {format_count(len(result['obstacles']), 'obstacle')}")
     click.echo(f"verified {name}: no obstacle remains", err=True)

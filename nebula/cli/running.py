@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 import click
 
+from nebula.cli import advice
 from nebula.cli.output import printable
 from nebula.errors.client import ClientError, ConnectError, TimedOut
 from nebula.errors.registry import REGISTRY
@@ -24,10 +25,16 @@ FAILED, USAGE, UNREACHABLE, UNHEALTHY, INTERRUPTED = 1, 2, 3, 10, 130
 
 def run(command: click.Command, arguments: Sequence[str]) -> int:
     """Run `command` as the program `nebula`; returns the exit code."""
+    with advice.invocation():
+        return _run(command, arguments)
+
+
+def _run(command: click.Command, arguments: Sequence[str]) -> int:
     output = sys.stdout
     try:
         outcome = command.main(list(arguments), prog_name="nebula", standalone_mode=False)
         sys.stdout.flush()
+        advice.print_cluster(only_after_dry_run=True)
         return outcome if isinstance(outcome, int) else 0
     except click.exceptions.Exit as left:
         return left.exit_code

@@ -19,10 +19,11 @@ from nebula.cli.reports import (
     fetch_report_rows,
     leaving_out,
 )
+from nebula.cli.retention_holds import retention_hold
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cli.schedules import pending_counts
 from nebula.cli.tier import COLUMNS, tier_columns
-from nebula.cluster.config_deletions import deletion_warning
+from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
 from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
@@ -189,7 +190,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
         (info,) = with_reported_isr(client, [client.describe_topic(name)], named)
         configs = client.topic_configs(name)
         own = [f"{c.name}={c.value}" for c in configs.values() if not c.default]
-        tiers = _tier_rows(client, info, configs)
+        tiers, hold = _tier_rows(client, info, configs), retention_hold(client, name)
     nodes = named if output == "table" else {}
     show(
         [
@@ -212,6 +213,8 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
     note_missing_offsets(name, (each for each in info.partitions if only in (None, each.partition)))
     if own:
         click.echo(f"overridden for this topic: {', '.join(sorted(own))}", err=True)
+    if hold is not None:
+        click.echo(f"{hold.text} {hold.do}", err=True)
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
@@ -277,6 +280,8 @@ def _alter_configs(client: Any, name: str, changes: Mapping[str, str | None]) ->
         undo = [("--unset", each.name) if each.default else ("-c", f"{each.name}={each.value}") for each in known]
         command = shlex.join(["nebula", "topic", "alter", name, *(word for pair in undo for word in pair)])
         click.echo(f"warning: {warning}\nIf this was a mistake, run at once: {command}", err=True)
+    if lowered_limits(old, new) and (hold := retention_hold(client, name, new)):
+        click.echo(f"{hold.text} {hold.do}", err=True)
 
 
 @click.command()

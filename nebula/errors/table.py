@@ -57,7 +57,7 @@ NEB-1103 InvalidTopic kafka 17
   do: Choose a name of 1 to 249 letters, digits, '.', '_' or '-', other than '.' and '..'.
 NEB-1104 TopicExists kafka 36
   what: A topic with this name already exists.
-  do: Use the existing topic, or choose another name. `nebula topic delete TOPIC --yes` frees the name, but deletes all its records.
+  do: Use the existing topic, or choose another name. `nebula topic delete TOPIC` frees the name, but deletes all its records.
 NEB-1105 InvalidPartitions kafka 37
   what: The partition count is below 1, exceeds the limit of the topic or the cluster, or is not higher than the current count.
   do: Choose a count within the range in the message. The partition count of an existing topic can only be increased.

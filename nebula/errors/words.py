@@ -45,7 +45,7 @@ def lost_advice(name: str, new_disks: Sequence[str], empty: bool, more: int = 0)
             f"Every replica of {name} is lost: {disks}.{others}",
             "Put the old disk back if you have it. "
             "Otherwise give up its records for good, and let the partition continue empty: "
-            f"nebula topic recreate {name} --yes",
+            f"nebula topic recreate {name}",
         )
     group = "The controller" if name == "controller" else name
     return f"{group} cannot elect a leader: {disks}, {NO_QUORUM_LEFT}.{others}", RESCUE_RECORDS

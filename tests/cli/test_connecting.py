@@ -21,6 +21,8 @@ from tests.cli.fake_cluster import ADDRESS, BASE_PORT, CHANGES, FakeClusterCase,
 
 TIER = "quick"
 
+FIRST, NEXT = "0" * 32, "1" * 32
+
 
 class ExitStatusTests(FakeClusterCase):
     def test_status_of_each_error(self):
@@ -118,15 +120,21 @@ class ConnectionTests(FakeClusterCase):
         contexts.remember("c", [("x", 3)])
         self.assertEqual([contexts.met(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
 
+    def saved_login(self):
+        """The password file of a login during a rotation of the secret."""
+        contexts.write(path := contexts.password_path("admin"), f"{FIRST}\n{NEXT}\n")
+        return path
+
     def test_the_next_password_is_tried_only_after_a_refusal(self):
-        """If this failed, an outage would swap the passwords in a user's file."""
-        os.environ["NEBULA_PASSWORD_FILE"] = self.password
-        for error, status, first in ((TimedOut(), 3, "first"), (AuthenticationFailed(), 0, "next")):
+        """If this failed, an outage would swap the passwords of a login."""
+        path = os.environ["NEBULA_PASSWORD_FILE"] = self.saved_login()
+        for error, status, first in ((TimedOut(), 3, FIRST), (AuthenticationFailed(), 0, NEXT)):
             self.responses["cluster_id"] = in_turn(error, None)
             self.expect(status, "user list")
-            self.assertEqual(contexts.passwords(self.password)[0], first)
-        self.assertFalse(contexts.take_next(self.file("password", "only\n")))
-        self.assertEqual(contexts.passwords(self.password), ["only", ""])
+            self.assertEqual(contexts.passwords(path)[0], first)
+        contexts.write(path, f"{FIRST}\n")
+        self.assertFalse(contexts.take_next(path))
+        self.assertEqual(contexts.passwords(path), [FIRST, ""])
 
     def test_a_context_lends_its_credentials_only_to_its_own_cluster(self):
         """If this failed, a password would go to another cluster, or replace the user's own settings."""
@@ -169,10 +177,11 @@ class ConnectionTests(FakeClusterCase):
 
     def test_a_failed_write_keeps_the_password(self):
         """If this failed, a full disk would destroy the only copy of a password."""
+        path = self.saved_login()
         with mock.patch.object(os, "open", side_effect=OSError(errno.ENOSPC, "no space")):
-            self.assertEqual(self.assertRaises(OSError, contexts.take_next, self.password).errno, errno.ENOSPC)
-        self.assertTrue(contexts.take_next(self.password))
-        self.assertEqual(contexts.passwords(self.password), ["next", "first"])
+            self.assertEqual(self.assertRaises(OSError, contexts.take_next, path).errno, errno.ENOSPC)
+        self.assertTrue(contexts.take_next(path))
+        self.assertEqual(contexts.passwords(path), [NEXT, FIRST])
 
     def test_the_current_context_is_preferred_among_those_of_a_node(self):
         """If this failed, a command would run as another user than the chosen one, or send a password elsewhere."""

@@ -71,6 +71,8 @@ class LaggingCluster(Reports):
         super().__init__({"in_sync": ["n1", "n2"]}, {"in_sync": ["n1", "n2"]})
 
     def report(self, path, **options):
+        if path.startswith("topics/"):
+            return None
         if not path.startswith("topics?"):
             return super().report(path, **options)
         states = {"bills": "moving", "orders": "behind"}

@@ -137,7 +137,9 @@ class RotationTests(FakeClusterCase):
         for name in ("secret.next", "secret.next.without-1"):  # left by rotations that have finished
             self.file(f"nebula/{name}", OLD.reveal())
         self.after_order = lambda node: security(OLD if node == 1 else self.ordered[0])
-        self.expect(0, "members remove n1 --expel --yes", "n1 is expelled", "members drain n1", changes=None)
+        self.expect(
+            0, "members remove n1 --expel --yes", "n1 is expelled", f"members drain -b {ADDRESS} n1", changes=None
+        )
         self.assertEqual(self.client.changes, [("order", 2, "rotate/1", self.ordered[0].reveal())])
         self.assertEqual(self.ordered[0].number, 5)
 

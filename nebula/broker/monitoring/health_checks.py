@@ -241,7 +241,7 @@ class HealthChecks:
                 todo = (
                     "If `nebula backup restore` is still running, wait; otherwise rerun it. "
                     "To abandon the restore, and delete the records restored so far, run "
-                    f"`nebula topic delete {name} --yes`."
+                    f"`nebula topic delete {name}`."
                 )
                 yield health_problem(
                     "restore", name, f"The topic {name} accepts no records until its restore is finished.", todo
@@ -319,7 +319,7 @@ class HealthChecks:
                 if text := unread(shard.groups[name], lags[name], now_ms):
                     todo = (
                         "Start its consumers. If the group is no longer needed, "
-                        f"`nebula group delete {quote(name)} --yes` deletes its "
+                        f"`nebula group delete {quote(name)}` deletes its "
                         "offsets, and lets retention delete the records that it has not read."
                     )
                     yield health_problem("group", name, f"The group {name} is stalled, with {text}.", todo)

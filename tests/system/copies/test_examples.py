@@ -330,7 +330,7 @@ class TargetTests(MachineCase):
     def test_a_shorter_grace_period(self) -> None:
         """If this failed, a restore or a rescue would remove the only copy of a topic that the target has deleted."""
         self.machine.restore_with_grace_period("0", "604800000", has_tier=True, is_rescue=False)
-        self.assertRegex(self.machine.first_run.err, "grace period of 7 days.*`nebula tier grace 0ms --yes`")
+        self.assertRegex(self.machine.first_run.err, "grace period of 7 days.*`nebula tier grace 0ms( -b .*)?`")
         self.machine.restore_with_grace_period("1000", None, has_tier=True, is_rescue=True)
 
     def test_a_harmless_grace_period(self) -> None:
@@ -596,7 +596,7 @@ class SwitchTests(MachineCase):
         """If this failed, `mirror create` would delete the records that the source has trimmed, or its advice would not
         work."""
         refused, status = self.switch_back("now", [("trim", LOG)])
-        self.assertEqual((refused, "`nebula topic trim log 0 2 --yes`" in status), ([LOG], True))
+        self.assertEqual((refused, "`nebula topic trim log 0 2" in status), ([LOG], True))
         self.assertEqual(self.machine.standby.run("topic", "trim", LOG, "0", "2", "--yes").code, 0)
         eventually("the topic is adopted", lambda: "is not mirrored" not in self.status())
 

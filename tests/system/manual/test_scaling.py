@@ -193,7 +193,7 @@ class NodeTests(RunbookCase):
         eventually("readiness", lambda: urllib.request.urlopen(f"http://127.0.0.1:{cluster.port(lost) + 3000}/readyz"))
         self.assert_doctor(
             f"Every replica of scratch-0 is lost: {lost} has a new disk.",
-            "Do: ...: nebula topic recreate scratch-0 --yes",
+            "Do: ...: nebula topic recreate scratch-0",
             "partitions: ...",
             "Details: ...",
         )

@@ -176,7 +176,7 @@ class Actions:
         said = "were" if doing else "would be"
         return ActionOutcome(
             f"{name} and {records} {said} deleted.",
-            shlex.join(["nebula", "topic", "delete", name, "--yes"]),
+            shlex.join(["nebula", "topic", "delete", name]),
         )
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -202,7 +202,7 @@ class Actions:
             await self._internal_calls.run(
                 "DeleteGroups", ask, reader, "results", partial(self._internal_calls.coordinator, group)
             )
-        command = shlex.join(["nebula", "group", "delete", group, "--yes"])
+        command = shlex.join(["nebula", "group", "delete", group])
         return ActionOutcome(f"The group {group} and its offsets {'were' if doing else 'would be'} deleted.", command)
 
     async def _reset(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:

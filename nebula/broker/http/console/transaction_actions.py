@@ -56,7 +56,7 @@ class TransactionAborter:
                 await self._write_marker(producer, topic, partition, reader)
         return ActionOutcome(
             f"The transaction {name} {'was' if doing else 'would be'} aborted.",
-            shlex.join(["nebula", "txn", "abort", name, "--yes"]),
+            shlex.join(["nebula", "txn", "abort", name]),
             warning=(
                 "read_committed consumers never receive its records, and its producer must start a new transaction."
             ),

@@ -530,7 +530,7 @@ class ActionTests(ConsoleCase):
         self.assertEqual(self.node.cluster.state.topics.topics["new"].own, {"retention.ms": "7"})
         self.act("topic-delete", topic="new", preview=True, id=self.node.cluster.state.topics.topics["new"].topic_id)
         self.assertEqual(self.refused("topic-delete", topic="new", id="0" * 32).status, 409)
-        self.assertEqual(self.act("topic-delete", topic="new")["command"], "nebula topic delete new --yes")
+        self.assertEqual(self.act("topic-delete", topic="new")["command"], "nebula topic delete new")
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         told = [event["type"] for event in self.events.recent]
         self.assertEqual(told, ["topic-create", "topic-configure", "topic-delete"])

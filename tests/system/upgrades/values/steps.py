@@ -624,6 +624,14 @@ with ProcessCluster(1, secured=True) as east:
     print(sorted(name for name in os.listdir("contexts/nebula") if name.startswith(("east.", "admin."))))
     print([json.loads(output_of("topic", "list", "-o", "json", *choice)) for choice in ((), ("-b", "east"))])
 """, "log in with a context", since=SEVENTH),
+    Step(OUTPUT_OF + """
+from nebula.testing.processes import ProcessCluster
+os.environ["XDG_CONFIG_HOME"] = os.path.abspath("drill")
+output_of("context", "add", "live", os.environ["NEBULA_BROKERS"])
+with ProcessCluster(1, secured=True) as new:
+    output_of("login", os.path.join(new.directory, "secret"), "-b", new.bootstrap, "--context", "new", "--no-switch")
+print([(row["name"], row["used"]) for row in json.loads(output_of("context", "list", "-o", "json"))])
+""", "log in and keep the context", since=EIGHTH),
 ]  # fmt: skip
 
 OBSERVING = [*READING_COMMANDS, *READING_REQUESTS, *WRITING, *JOBS, *TESTING, *MIRRORS, *SEVERAL_CLUSTERS]

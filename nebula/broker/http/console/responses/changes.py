@@ -22,7 +22,7 @@ class ActionResponse(TypedDict):
 
     done: Annotated[bool, "false for a preview"]
     text: Annotated[str, "a description of the action"]
-    command: Annotated[str | None, "the equivalent `nebula` command"]
+    command: Annotated[str | None, "the equivalent `nebula` command; without `--yes` if it deletes records or offsets"]
     changes: Annotated[list[ChangedValue], "the changed values, at most 500"]
     warning: Annotated[str | None, "a consequence to consider first, such as the deletion of records"]
 

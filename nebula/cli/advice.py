@@ -1,0 +1,147 @@
+"""Makes the commands that a command advises act on the same cluster, by adding -b to them.
+
+Nodes, the error table and the commands all write advice, and none of them knows how the user has chosen the cluster.
+So -b is added on the way out: to all text on standard error, and by `with_cluster` to advice on standard output. Data,
+such as records, never passes through here.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import shlex
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TextIO, cast
+
+import click
+from click.core import ParameterSource
+
+from nebula.addresses import text_of
+from nebula.cli import contexts
+
+PARAMETER = "brokers"
+COMMAND = re.compile(
+    r"`nebula (?P<quoted>[^`\n]+)`|(?<![\w`/.-])nebula (?P<words>[a-z-]+(?: [a-z-]+)?)(?=(?P<rest>.{0,10}))"
+)
+"""A command in backticks, or the first words of one without them."""
+OTHER_CLUSTER = ("login", "log")
+"""The commands whose -b is not the cluster that has given the advice, or not a context."""
+NAMES_CLUSTER = re.compile(r" (-b|--brokers|--help)\b")
+DRY_RUN = "add --yes"
+"""The words with which every dry run ends."""
+
+
+class AdviceStream(io.TextIOBase):
+    """Standard error, with `with_cluster` applied. It has no `buffer`, because click would write there instead."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self.stream = stream
+        self.has_dry_run = False
+
+    def write(self, text: str) -> int:
+        self.has_dry_run |= DRY_RUN in text
+        self.stream.write(with_cluster(text))
+        return len(text)
+
+    def flush(self) -> None:
+        if not self.stream.closed:
+            self.stream.flush()
+
+    def isatty(self) -> bool:
+        return self.stream.isatty()
+
+    def fileno(self) -> int:
+        return self.stream.fileno()
+
+    @property
+    def encoding(self) -> str:  # type: ignore[override]
+        return self.stream.encoding or "utf-8"
+
+
+class Invocation:
+    """The running command, and how it has chosen its cluster."""
+
+    def __init__(self) -> None:
+        self.context: click.Context | None = None
+        self.given = ""
+        """The text of -b or NEBULA_BROKERS."""
+        self.stderr: AdviceStream | None = None
+
+    def option(self) -> str:
+        """The value for -b; empty if a command without it cannot reach another cluster."""
+        if self.context is None:
+            return ""
+        source = self.context.get_parameter_source(PARAMETER)
+        if source is ParameterSource.COMMANDLINE:
+            return self.given
+        if source is ParameterSource.ENVIRONMENT:  # it may have been set for this command alone
+            return self.given if contexts.chosen() else ""
+        return (contexts.chosen() or "") if len(contexts.names()) > 1 else ""
+
+    def cluster(self) -> str:
+        """The cluster's context, if it has one, and its addresses."""
+        brokers = self.context.params.get(PARAMETER, ()) if self.context is not None else ()
+        name, addresses = self.given or contexts.chosen() or "", ",".join(map(text_of, brokers))
+        return f"{name} ({addresses})" if contexts.good_name(name) else addresses
+
+    def command_words(self, words: list[str]) -> int:
+        """How many of these words name a command that accepts -b; 0 if they name none."""
+        assert self.context is not None
+        command, count = self.context.find_root().command, 0
+        while isinstance(command, click.Group) and count < len(words) and words[0] not in OTHER_CLUSTER:
+            if (inner := command.get_command(self.context, words[count])) is None:
+                break
+            command, count = inner, count + 1
+        return count if any(each.name == PARAMETER and "-b" in each.opts for each in command.params) else 0
+
+
+_running: list[Invocation] = []
+
+
+@contextmanager
+def invocation() -> Iterator[None]:
+    """The scope of one command."""
+    _running.append(current := Invocation())
+    try:
+        yield
+    finally:
+        _running.remove(current)
+        if current.stderr is not None and sys.stderr is cast(TextIO, current.stderr):
+            sys.stderr = current.stderr.stream
+
+
+def note_cluster(context: click.Context, given: str) -> None:
+    """Record a command's cluster. `given` is the text of -b or NEBULA_BROKERS; empty for the default."""
+    for current in _running[-1:]:
+        current.context, current.given = context, given
+        if current.stderr is None:
+            current.stderr = AdviceStream(sys.stderr)
+            sys.stderr = cast(TextIO, current.stderr)
+
+
+def print_cluster(only_after_dry_run: bool = False) -> None:
+    """Name the cluster that the command would change."""
+    for current in _running[-1:]:
+        if current.stderr is not None and (current.stderr.has_dry_run or not only_after_dry_run):
+            click.echo(f"cluster: {current.cluster()}", err=True)
+
+
+def with_cluster(text: str) -> str:
+    """The text, with -b in each `nebula` command that could otherwise reach another cluster."""
+    current = _running[-1] if _running and "nebula " in text else None
+    if current is None or not (option := current.option()):
+        return text
+    flag = f"-b {shlex.quote(option)}"
+
+    def add_flag(found: re.Match[str]) -> str:
+        words = (found["quoted"] or found["words"]).split(" ")
+        count = 0 if NAMES_CLUSTER.search(found[0] + (found["rest"] or "")) else current.command_words(words)
+        if count and found["quoted"]:
+            return f"`nebula {found['quoted']} {flag}`"
+        if not count or (count == len(words) and found["rest"].startswith(":")):  # the prefix of a usage error
+            return found[0]
+        return " ".join(["nebula", *words[:count], flag, *words[count:]])
+
+    return COMMAND.sub(add_flag, text)

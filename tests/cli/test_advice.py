@@ -1,0 +1,83 @@
+"""Advice names the cluster that it is about, and deletes nothing when it is pasted."""
+
+import os
+import re
+import sys
+
+from nebula.cli import contexts
+from nebula.errors.client import InvalidRequest
+from tests.cli.fake_cluster import ADDRESS, FakeClusterCase, partition
+from tests.cli.running import nebula
+from tests.support import ROOT
+
+TIER = "quick"
+
+DELETING = "topic (delete|trim|recreate)|group delete|txn abort|tier (purge|skip|grace)"
+
+
+class AdviceTests(FakeClusterCase):
+    def advised(self, text, *options):
+        """What a command prints of a node's advice."""
+        self.responses["describe_topics"] = self.responses["topics"] = InvalidRequest(f"<{text}>")
+        before = sys.stderr
+        err = nebula("topic", "list", *options).err
+        self.assertIs(sys.stderr, before)
+        return err[err.index("<") + 1 : err.index(">")]
+
+    def add_contexts(self, *names):
+        for name in names:
+            contexts.save(contexts.Context(name, (ADDRESS,)))
+        contexts.choose(names[0])
+
+    def test_each_form_of_a_command(self):
+        """If this failed, pasted advice would act on the current context, or would be refused."""
+        self.add_contexts("prod", "standby")
+        for text, expected in (
+            ("Run `nebula topic delete orders`.", "Run `nebula topic delete orders -b standby`."),
+            ("`nebula doctor`, `nebula members`", "`nebula doctor -b standby`, `nebula members -b standby`"),
+            ("Run: nebula members remove n1.", "Run: nebula members remove -b standby n1."),
+            ("nebula explain orders; nebula upgrade", "nebula explain -b standby orders; nebula upgrade -b standby"),
+        ):
+            self.assertEqual(self.advised(text, "-b", "standby"), expected)
+        for text in (
+            "`nebula errors NEB-1`, `nebula login FILE`, `nebula log rescue`, `nebula backup check kept`",
+            "the nebula command; `nebula doctor -b other`; `twistd -n nebula --id n1`",
+            "nebula topic delete: wrong. Try: nebula topic delete --help",
+        ):
+            self.assertEqual(self.advised(text, "-b", "standby"), text)
+
+    def test_the_cluster_is_named_if_there_is_another(self):
+        """If this failed, advice would depend on a variable that was set once, or on a later `context use`."""
+        advice, os.environ["NEBULA_BROKERS"] = "`nebula doctor`", ADDRESS
+        self.assertEqual(self.advised(advice), advice)
+        self.assertEqual(self.advised(advice, "-b", ADDRESS), f"`nebula doctor -b {ADDRESS}`")
+        self.add_contexts("prod")
+        self.assertEqual(self.advised(advice), f"`nebula doctor -b {ADDRESS}`")
+        del os.environ["NEBULA_BROKERS"]
+        self.assertEqual(self.advised(advice), advice)
+        self.add_contexts("prod", "standby")
+        self.assertEqual(self.advised(advice), "`nebula doctor -b prod`")
+
+    def test_advice_on_standard_output(self):
+        """If this failed, the advice of `doctor` or `explain` would act on the current context."""
+        self.add_contexts("prod", "standby")
+        self.summary |= {"partitions": {"total": 1, "leaderless": 0, "behind": 0}}
+        self.summary |= {"verdict": {"status": "warn", "text": "Stopped.", "todo": "Run `nebula topic delete t`."}}
+        self.reports["ready"] = {"missing": []}
+        for options in ("", "-o json"):
+            self.expect(10, f"doctor -b standby {options}", "`nebula topic delete t -b standby`")
+
+    def test_a_dry_run_names_its_cluster(self):
+        """If this failed, somebody would add --yes without seeing that it is the wrong cluster."""
+        self.add_contexts("prod", "standby")
+        self.expect(0, "secret rotate -b standby", f"cluster: standby ({ADDRESS})")
+        self.expect(0, "secret rotate", f"cluster: {ADDRESS}")
+        self.topics["orders"] = [partition()]
+        self.expect(0, "topic describe orders", without=["cluster:"])
+
+    def test_no_advice_confirms_a_deletion(self):
+        """If this failed, a pasted command would delete data without showing what."""
+        pattern = re.compile(rf"nebula ({DELETING})[^`\n]*--yes")
+        files = (each for each in (ROOT / "nebula").rglob("*.py") if each.name != "examples.py")
+        texts = ((each.name, each.read_text().replace('", "', " ")) for each in files)
+        self.assertEqual([(name, found[0]) for name, text in texts for found in pattern.finditer(text)], [])
