@@ -25,7 +25,7 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `cluster_defaults`: keeps the defaults of either cluster from deleting records.
 - `state_reader`, `state_writer`: read configs, positions of groups, users, ACLs and quotas, and write them into a
   cluster.
-- `restored_mirrors`: creates the mirrors again.
+- `restored_groups`: sets the positions of groups. `restored_mirrors`: creates the mirrors again.
 - `schema_ids`: keeps a restored registry from giving out an ID again.
 - `rescue`: does the same from the files of a surviving node, without a backup.
   `survivor`: reads those files. `rescue_target`: whether it can publish to a partition that exists already.

@@ -18,8 +18,6 @@ from nebula.errors.client import AuthorizationDisabled, ClientError, NoSuchTopic
 DISCARDS = "remote.log.delete.on.disable"
 TIER_PREFIXES = ("remote.", "local.")
 """These configs are never removed, because the topic may have records that are only in its bucket."""
-WITHOUT_MEMBERS = ("Empty", "Dead")
-"""The states of a group whose offsets can be set."""
 
 
 class ClosedTopics:
@@ -69,28 +67,6 @@ class ClosedTopics:
         if kept := [f"{key}={have[key]}" for key in other if key not in outdated and key not in wanted]:
             notes.append(f"{into} keeps {', '.join(kept)}, which this backup does not have")
         return outdated
-
-    def check_groups_are_stopped(self, catalog: Catalog, topics: Collection[str], only_missing: bool) -> None:
-        """Check that the groups' positions in these closed topics can be set.
-
-        :param only_missing: a group keeps the positions that it has.
-        :raises BackupFailed: some of these groups have members, which would process the records again.
-        """
-        wanted = {name: {(row.topic, row.partition) for row in rows} for name, rows in catalog.groups.items()}
-        wanted |= {name: {(row[0], row[1]) for row in rows} for name, rows in catalog.share_groups.items()}
-        wanted = {name: found for name, rows in wanted.items() if (found := {tp for tp in rows if tp[0] in topics})}
-
-        def is_blocking(name: str) -> bool:
-            read = self._cluster.share_positions if name in catalog.share_groups else self._cluster.commits
-            return not only_missing or not wanted[name].issubset(read(name))
-
-        listed = self._cluster.all_groups() if wanted else ()
-        active = sorted(each.name for each in listed if each.name in wanted and each.state not in WITHOUT_MEMBERS)
-        if blocking := list(compress(active, side_by_side(is_blocking, active))):
-            raise BackupFailed(
-                f"the positions of these groups cannot be restored while they have members: "
-                f"{join_faults(blocking, ', ')}. Stop their consumers, and rerun the command"
-            )
 
     def note_others(self, restored: Collection[str], notes: list[str]) -> None:
         """Name the closed topics that a restore of the whole backup does not open."""

@@ -8,20 +8,21 @@ the rest is restored.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
-from dataclasses import astuple, replace
+from dataclasses import replace
 from time import monotonic, time
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_faults, merged
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.closed_topics import ClosedTopics
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, check_same_cluster, side_by_side
+from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, side_by_side
 from nebula.backup.cluster_defaults import POLICY, values_to_keep
 from nebula.backup.making import TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, BackupFile, Place
+from nebula.backup.restored_groups import RestoredGroups
 from nebula.backup.restored_mirrors import RestoredMirrors
 from nebula.backup.schedule_reconciliation import reconcile
 from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, read_registry, reservations, reserve_schema_ids
@@ -42,8 +43,6 @@ from nebula.cluster.equality import (
     RecordDifference,
     compare_records,
     config_differences,
-    copied_offset,
-    copied_queue_position,
     have_same_batches,
     missing_partitions,
     missing_schemas,
@@ -51,7 +50,6 @@ from nebula.cluster.equality import (
     readable_records,
     records_between,
 )
-from nebula.cluster.shares.partition import StoredSpan
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
 from nebula.levels import SCHEDULES
 from nebula.model import Buffer, Offset, TopicPartition
@@ -144,6 +142,7 @@ class Restorer:
         self._is_continued = False
         """Whether an earlier restore has begun some of the topics."""
         self._writer = StateWriter(cluster)
+        self._groups = RestoredGroups(cluster, self._catalog, self._writer)
         self._mirrors = RestoredMirrors(self._client, catalog, self._writer)
         self.notes = self._writer.notes
         self.missing = self._writer.missing
@@ -265,7 +264,7 @@ class Restorer:
         """:raises BackupFailed: a group whose positions are to be set has members."""
         topics = {wish.name for wish in wishes} if is_whole else self._returned(wishes)
         closed = topics - self._opened - self._refused
-        self._closed.check_groups_are_stopped(self._catalog, closed, not is_whole or bool(self._opened))
+        self._groups.check_stopped(closed, only_missing=not is_whole or bool(self._opened))
 
     def _returned(self, wishes: list[TopicToRestore]) -> set[str]:
         """The topics that return to the backup's cluster under their own names."""
@@ -623,16 +622,6 @@ class Restorer:
                 " timestamps. To keep them, restore with -c retention.ms=-1"
             )
 
-    def _within(
-        self, rows: Iterable[Sequence[Any]], topics: Collection[str]
-    ) -> Iterator[tuple[TopicPartition, Offset, Sequence[Any]]]:
-        """Filter rows that begin with topic and partition to the restored partitions.
-        Each is returned with the partition's end, and its other fields."""
-        for topic, number, *rest in rows:
-            known = self._catalog.topics[topic] if topic in topics else None
-            if known is not None and topic not in self._refused and number < len(known.partitions):
-                yield TopicPartition(topic, number), known.partitions[number][1], rest
-
     def groups(self) -> None:
         """Set the configs of the cluster, its nodes and its groups, and then the groups' positions.
 
@@ -650,7 +639,9 @@ class Restorer:
             )
         elif self._catalog.is_before_0_3 and self._catalog.groups:
             self.notes.append("this backup is from a release before 0.3.0, and does not have the configs of groups")
-        if denied := self._positions(self._catalog.topics.keys(), only_missing=bool(self._opened)):
+        if denied := self._groups.set_positions(
+            self._catalog.topics.keys() - self._refused, only_missing=bool(self._opened)
+        ):
             raise BackupFailed(
                 f"the topics stay closed, because this user may not set the positions of {join_faults(denied, ', ')}."
                 " Grant it `read` on them and on their topics, and rerun the command"
@@ -662,7 +653,7 @@ class Restorer:
         self.check_cluster()
         returned = self._returned(wishes)
         others = {wish.name for wish in wishes} - returned
-        left = self._positions(returned, only_missing=True)
+        left = self._groups.set_positions(returned - self._refused, only_missing=True)
         for what in left:
             del self.missing[self._writer.denied[what]]
         left += [f"group {name}" for name, rows in self._catalog.groups.items() if any(r.topic in others for r in rows)]
@@ -672,26 +663,6 @@ class Restorer:
             self.notes.append(
                 f"not restored with -t: the positions of {join_faults(left, ', ')}. See `nebula group reset`"
             )
-
-    def _positions(self, topics: Collection[str], only_missing: bool) -> list[str]:
-        """Set the groups' positions in these topics. Return the groups that ACLs have refused."""
-
-        def commit(group: str) -> None:
-            rows = self._within(map(astuple, self._catalog.groups[group]), topics)
-            offsets = {tp: StoredOffset(copied_offset(offset, end), *rest) for tp, end, (offset, *rest) in rows}
-            self._writer.commit(group, offsets, only_missing)
-
-        def position(group: str) -> None:
-            positions = {
-                tp: ShareProgress(*copied_queue_position(start, (StoredSpan(*span) for span in spans), end))
-                for tp, end, (start, *spans) in self._within(self._catalog.share_groups[group], topics)
-            }
-            self._writer.position(group, positions, only_missing)
-
-        self._writer.denied.clear()
-        side_by_side(commit, self._catalog.groups)
-        side_by_side(position, self._catalog.share_groups)
-        return sorted(self._writer.denied)
 
     def access(self) -> None:
         """Put back users, ACLs and quotas. What the cluster has beside them stays."""

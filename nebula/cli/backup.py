@@ -243,10 +243,7 @@ def restore(
     from nebula.cli.topics import parse_configs
 
     where = _open(place, s3_keys_file, s3_role)
-    if (tier_only or cluster) and (moment is not None or not is_url(place)):
-        raise click.UsageError("--tier-only and --cluster need the URL of a bucket, and cannot be combined with --at")
-    if with_deleted and not (topics and is_url(place)):
-        raise click.UsageError("--with-deleted needs the URL of a bucket, and the topics as -t NAME=NEW_NAME")
+    _check_bucket_options(place, bool(tier_only or cluster), with_deleted, moment, topics)
     asked = [each.partition("=")[0] for each in topics]
     plan = restore_plan(where, moment, tier_only, cluster, asked, lambda: _cluster_id(brokers))
     catalog, is_latest, wishes = plan.catalog, moment is None, _wishes(topics, list(plan.catalog.topics), plan.names)
@@ -284,10 +281,27 @@ def restore(
             closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""
             for line in (*restoring.notes, f"{format_count(len(wishes), 'topic')} {source}{copied}{closed}"):
                 _print_note(line)
-    if restoring.missing:
+    _report_missing(list(restoring.missing), keep_closed, dry_run)
+
+
+def _report_missing(missing: list[str], keep_closed: bool, dry_run: bool) -> None:
+    """:raises BackupFailed: something is not restored."""
+    from nebula.backup.checking import join_faults
+
+    if missing:
         done = "all records are restored" if keep_closed else "everything is restored and open to producers"
         result = "the restore would lack" if dry_run else f"{done}, except for"
-        raise _failure(f"{result} {join_faults(list(restoring.missing))}")
+        raise _failure(f"{result} {join_faults(missing)}")
+
+
+def _check_bucket_options(
+    place: str, chooses_tier: bool, with_deleted: bool, moment: str | None, topics: tuple[str, ...]
+) -> None:
+    """:raises UsageError: an option for buckets does not fit the others."""
+    if chooses_tier and (moment is not None or not is_url(place)):
+        raise click.UsageError("--tier-only and --cluster need the URL of a bucket, and cannot be combined with --at")
+    if with_deleted and not (topics and is_url(place)):
+        raise click.UsageError("--with-deleted needs the URL of a bucket, and the topics as -t NAME=NEW_NAME")
 
 
 def _validate_restore(wishes: list[TopicToRestore], configs: Mapping[str, str]) -> None:

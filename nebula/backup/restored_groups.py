@@ -1,0 +1,83 @@
+"""Sets the positions that a backup has of consumer groups and share groups in the restored topics."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import astuple
+from itertools import compress
+from typing import Any
+
+from attrs import define
+
+from nebula.backup.catalog import BackupFailed, Catalog
+from nebula.backup.checking import join_faults
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, side_by_side
+from nebula.backup.state_writer import StateWriter
+from nebula.cluster.equality import copied_offset, copied_queue_position
+from nebula.cluster.shares.partition import StoredSpan
+from nebula.model import Offset, TopicPartition
+
+WITHOUT_MEMBERS = ("Empty", "Dead")
+"""The states of a group whose offsets can be set."""
+
+
+@define
+class RestoredGroups:
+    """The groups of one restore."""
+
+    _cluster: ClusterAccess
+    _catalog: Catalog
+    _writer: StateWriter
+
+    def check_stopped(self, topics: Collection[str], only_missing: bool) -> None:
+        """Check that the groups' positions in these closed topics can be set.
+
+        :param only_missing: a group keeps the positions that it has.
+        :raises BackupFailed: some of these groups have members, which would process the records again.
+        """
+        catalog = self._catalog
+        wanted = {name: {(row.topic, row.partition) for row in rows} for name, rows in catalog.groups.items()}
+        wanted |= {name: {(row[0], row[1]) for row in rows} for name, rows in catalog.share_groups.items()}
+        wanted = {name: found for name, rows in wanted.items() if (found := {tp for tp in rows if tp[0] in topics})}
+
+        def is_blocking(name: str) -> bool:
+            read = self._cluster.share_positions if name in catalog.share_groups else self._cluster.commits
+            return not only_missing or not wanted[name].issubset(read(name))
+
+        listed = self._cluster.all_groups() if wanted else ()
+        active = sorted(each.name for each in listed if each.name in wanted and each.state not in WITHOUT_MEMBERS)
+        if blocking := list(compress(active, side_by_side(is_blocking, active))):
+            raise BackupFailed(
+                "the positions of these groups cannot be restored while they have members: "
+                f"{join_faults(blocking, ', ')}. Stop their consumers, and rerun the command"
+            )
+
+    def set_positions(self, topics: Collection[str], only_missing: bool) -> list[str]:
+        """Set the groups' positions in these topics. Return the groups that ACLs have refused."""
+
+        def commit(group: str) -> None:
+            rows = self._within(map(astuple, self._catalog.groups[group]), topics)
+            offsets = {tp: StoredOffset(copied_offset(offset, end), *rest) for tp, end, (offset, *rest) in rows}
+            self._writer.commit(group, offsets, only_missing)
+
+        def position(group: str) -> None:
+            positions = {
+                tp: ShareProgress(*copied_queue_position(start, (StoredSpan(*span) for span in spans), end))
+                for tp, end, (start, *spans) in self._within(self._catalog.share_groups[group], topics)
+            }
+            self._writer.position(group, positions, only_missing)
+
+        self._writer.denied.clear()
+        side_by_side(commit, self._catalog.groups)
+        side_by_side(position, self._catalog.share_groups)
+        return sorted(self._writer.denied)
+
+    def _within(
+        self, rows: Iterable[Sequence[Any]], topics: Collection[str]
+    ) -> Iterator[tuple[TopicPartition, Offset, Sequence[Any]]]:
+        """Filter rows that begin with topic and partition to the restored partitions.
+        Each is returned with the partition's end, and its other fields."""
+        for topic, number, *rest in rows:
+            known = self._catalog.topics[topic] if topic in topics else None
+            if known is not None and number < len(known.partitions):
+                yield TopicPartition(topic, number), known.partitions[number][1], rest
