@@ -5,7 +5,8 @@ nothing else: it knows no topic, no file, no socket, no clock. The code around i
 *shell* here. The main inputs are `step` (a peer's message), `tick` (the time), `propose`, `change` and `transfer`
 (requests), and `persisted`, `ballot_persisted`, `installed` and `applied` (what the shell has done). Outputs are
 collected in a `Ready`, which the broker's drain asks for once per reactor turn. So a whole cluster runs in one process,
-from one seed, without waiting for anything (`tests.support.simulator`). Only this package changes Raft's state.
+from one seed, without waiting for anything (`tests.support.simulator`). Only this package changes Raft's state:
+`interface.py` declares what the shell may read and call.
 Within a term the shell's fast path may append, replicate and commit in C; `offload.py` checks that work and applies it.
 
 The paper is Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014, extended version), cited

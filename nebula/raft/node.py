@@ -1,7 +1,7 @@
 """RaftNode: the sans-I/O core of one group.
 
 Rules that must not be broken: raft/ reads no clock, draws no randomness it was not given, calls nothing. Other packages
-read its state, but change it only through the methods under "inputs" and through `offload.py`; a test checks that.
+use it through the protocols of `interface.py`, so they can change its state only through its inputs.
 Every effect is in the `Ready` that the drain asks for once per reactor turn. No promise leaves before it is on disk.
 
 Each role is an object that exists only while the node has it: `Follower`, `Campaign` (in the elector) while the node

@@ -15,9 +15,10 @@ What remains to be trusted is that a reported sync or acknowledgement has happen
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from nebula.model import InvariantBroken, Offset, Position, Voter
+from nebula.raft.interface import RaftInputs
 from nebula.raft.invariants import check_state
 from nebula.raft.leader import Leader
 from nebula.raft.node import RaftNode
@@ -43,8 +44,9 @@ class OffloadedProgress(NamedTuple):
     """Batches after `end` that a leader has sent too, but could not write. They become pending entries."""
 
 
-def take_pending(raft: RaftNode) -> list[Entry]:
+def take_pending(node: RaftInputs) -> list[Entry]:
     """Remove a leader's pending entries from its log. The next progress has to report them, before any other input."""
+    raft = cast(RaftNode, node)
     cut, entries = raft.tail.take(write=False)[0], raft.tail.entries
     if raft.lead is None or cut is not None or any(entry.changes_members for entry in entries):
         raise InvariantBroken(f"group {raft.group}: more is pending than a leader's batches")
@@ -53,11 +55,12 @@ def take_pending(raft: RaftNode) -> list[Entry]:
     return entries
 
 
-def apply_progress(raft: RaftNode, progress: OffloadedProgress) -> None:
+def apply_progress(node: RaftInputs, progress: OffloadedProgress) -> None:
     """Check the fast path's progress and apply it.
 
     :raises InvariantBroken: it breaks a rule; Raft's state is then unusable.
     """
+    raft = cast(RaftNode, node)
     term = raft.term
     end = Position(term, progress.end)
     _require(raft.is_settled(term) and raft.tail.base.term == term, raft, "the term has changed", progress)

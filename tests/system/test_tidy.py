@@ -136,39 +136,6 @@ class TidyTests(SynchronousTestCase):
         found = [str(path.relative_to(ROOT)) for path in others if re.search(r"replica\.raft\b", path.read_text())]
         self.assertEqual(found, [])
 
-    def test_only_raft_changes_its_state(self) -> None:
-        """If this failed, the Raft package alone would not show that Raft is safe:
-        other code would assign to its objects, or call what is meant for its roles."""
-        private = {
-            "become_follower",
-            "take_ballot",
-            "lead_now",
-            "set_commit",
-            "promise",
-            "bound_quarantine",
-            "add",
-            "send",
-        }
-        queries = {
-            "contains", "start", "end", "at", "room", "is_stalled", "reachable", "silence", "streams_to", "lagging",
-            "durable", "get", "items", "values",
-        }  # fmt: skip
-        owned = re.compile(r"(^|\.)_?(raft|lead|following|progress|elector|tail|_node)(\.|\[|$)")
-        found = []
-        for path in sources("nebula/broker/replicas"):
-            for node in ast.walk(parsed(path)):
-                used = node.func if isinstance(node, ast.Call) else node
-                if not isinstance(used, ast.Attribute | ast.Subscript):
-                    continue
-                if not owned.search(holder := ast.unparse(used.value)):
-                    continue
-                is_node = holder.endswith(("raft", "_node"))
-                is_method_call = used is not node and isinstance(used, ast.Attribute)
-                forbidden = is_method_call and (used.attr in private if is_node else used.attr not in queries)
-                if forbidden or not isinstance(used.ctx, ast.Load):
-                    found.append(f"{path.name}:{node.lineno}: {ast.unparse(used)}")
-        self.assertEqual(found, [])
-
     def test_a_node_is_made_of_whole_parts(self) -> None:
         """If this failed, parts of a node would get what they need after they were made,
         and the order of lines would decide what works."""

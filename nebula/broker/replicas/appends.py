@@ -13,8 +13,7 @@ from twisted.internet.defer import Deferred
 from nebula.cluster.producers import ProducerState
 from nebula.levels import FinalizedLevel
 from nebula.model import DecodeError, NebulaError, NotLeading, Offset, Position
-from nebula.raft import RaftNode
-from nebula.raft.leader import Leader
+from nebula.raft.interface import LeaderView, RaftView
 from nebula.records.batch import NO_PRODUCER, PRODUCER_AT
 from nebula.records.entries import DATA, TRANSACTION_END, Entry, StartRecord
 from nebula.storage import NebulaLog
@@ -92,7 +91,7 @@ class StrictWaiters(CommitWaiters):
     """Produce requests that wait for more voters than a majority,
     because min.insync.replicas is higher (acknowledgement rule 3)."""
 
-    def admit(self, lead: Leader, wanted: int, name: str) -> None:
+    def admit(self, lead: LeaderView, wanted: int, name: str) -> None:
         """Check that `wanted` voters of the partition `name` are reachable.
 
         :raises ReplicasUnreachable: they are not.
@@ -101,7 +100,7 @@ class StrictWaiters(CommitWaiters):
         if have < wanted:
             raise ReplicasUnreachable(f"{have} replicas of {name} are reachable, but {wanted} are required")
 
-    def advance_durable(self, lead: Leader, wanted: int, commit: Position) -> None:
+    def advance_durable(self, lead: LeaderView, wanted: int, commit: Position) -> None:
         """Complete the requests that `wanted` voters have on disk.
         Fail the other committed ones if fewer voters are reachable."""
         self.advance(min(commit, lead.durable(wanted)))
@@ -148,7 +147,7 @@ class LogStartAgreement:
     def waited_for(self) -> bool:
         return bool(self._waits)
 
-    def advance(self, raft: RaftNode) -> None:
+    def advance(self, raft: RaftView) -> None:
         """Complete the requests whose log start a majority has reached."""
         if self._waits and raft.lead is not None:
             agreed = raft.lead.agreed_start

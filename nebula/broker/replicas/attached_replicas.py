@@ -41,7 +41,7 @@ from nebula.native.boundary import (
     ReadableLog,
     Submission,
 )
-from nebula.raft.leader import Leader
+from nebula.raft.interface import LeaderView
 from nebula.raft.offload import OffloadedProgress, apply_progress, take_pending
 from nebula.records.batch import walk
 from nebula.records.entries import Run
@@ -352,7 +352,7 @@ class AttachedReplicas:
             if lead is not None:
                 self.led[replica.group] = replica
 
-    def _batch_limits(self, replica: Replica, lead: Leader) -> BatchLimits | None:
+    def _batch_limits(self, replica: Replica, lead: LeaderView) -> BatchLimits | None:
         """The limits on the batches that a leader accepts from clients on the fast path;
         None if it must not be attached."""
         raft = replica.raft
@@ -373,7 +373,7 @@ class AttachedReplicas:
             admission.max_bytes, admission.before_ms, admission.after_ms, admission.compacted, admission.append_time
         )
 
-    def _followers_of(self, replica: Replica, lead: Leader, followers: dict[int, Voter]) -> list[PeerState] | None:
+    def _followers_of(self, replica: Replica, lead: LeaderView, followers: dict[int, Voter]) -> list[PeerState] | None:
         """Return a leader's peers. Those that were sent everything are added to `followers`;
         Python sends to the others."""
         raft = replica.raft

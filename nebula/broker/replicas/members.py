@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from nebula.model import Position, Voter
-from nebula.raft import RaftNode
+from nebula.raft.interface import RaftMemberChanges
 
 
 class Members:
@@ -17,7 +17,7 @@ class Members:
     __slots__ = ("_node", "_refresh", "_touch", "_wake")
 
     def __init__(
-        self, raft: RaftNode, refresh: Callable[[], None], wake: Callable[[], None], touch: Callable[[], None]
+        self, raft: RaftMemberChanges, refresh: Callable[[], None], wake: Callable[[], None], touch: Callable[[], None]
     ) -> None:
         """The replica's `refresh` comes before its progress is read, its `wake` before a change,
         and its `touch` after."""
@@ -27,7 +27,7 @@ class Members:
         self._touch = touch
 
     @property
-    def _raft(self) -> RaftNode:
+    def _raft(self) -> RaftMemberChanges:
         self._refresh()
         return self._node
 

@@ -15,7 +15,7 @@ from nebula.broker.replicas.appends import ReplicaProducers, Traffic
 from nebula.cluster.cleaning import SegmentSummary
 from nebula.levels import FinalizedLevel
 from nebula.model import OFFSETS, Buffer, Offset, Position, Term, Voter
-from nebula.raft import RaftNode
+from nebula.raft.interface import RaftInputs
 from nebula.records.control import without_voters
 from nebula.records.tier_objects import AbortedRow
 from nebula.storage import NebulaLog, NotLocal
@@ -59,7 +59,7 @@ class Tier(Protocol):
 class ReplicaState:
     """The base class of `Replica`."""
 
-    def __init__(self, raft: RaftNode, log: NebulaLog, level: FinalizedLevel) -> None:
+    def __init__(self, raft: RaftInputs, log: NebulaLog, level: FinalizedLevel) -> None:
         self._raft = raft
         self._log = log
         self._producers = ReplicaProducers(log, level)
@@ -83,7 +83,7 @@ class ReplicaState:
             self.take_progress(self)
 
     @property
-    def raft(self) -> RaftNode:
+    def raft(self) -> RaftInputs:
         """The Raft state, only for this package, which a test checks.
         Others use the replica's properties and methods, and `members`."""
         if self.take_progress is not None:

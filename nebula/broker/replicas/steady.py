@@ -53,7 +53,8 @@ from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import GroupID, Offset, Position, Term, Voter
 from nebula.raft import RaftSettings
-from nebula.raft.leader import Leader, majority_of
+from nebula.raft.interface import LeaderView
+from nebula.raft.leader import majority_of
 from nebula.rare_branches import mark_rare
 
 T = TypeVar("T")
@@ -185,7 +186,7 @@ class SteadyGroups(ReplicaListener):
         if not idle:
             self._activity.watch(replica)
 
-    def _chase(self, replica: Replica, lead: Leader, lagging: list[Voter], now: float) -> bool:
+    def _chase(self, replica: Replica, lead: LeaderView, lagging: list[Voter], now: float) -> bool:
         """Feed or probe the followers that lack records. Return whether any of them is still expected to catch up."""
         raft = replica.raft
         if raft.commit < raft.end() and not self._presence.reaches_majority(raft.me, raft.voters):
