@@ -87,21 +87,19 @@ COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
 @click.command()
 @click.option("-v", "--verbose", is_flag=True, help="Show all checks, including those that passed.")
+@click.option(
+    "--bundle",
+    is_flag=False,
+    flag_value="",
+    metavar="[FILE]",
+    help="Also write a ZIP file for a bug report, without secrets or records (default: nebula-bundle-TIME.zip).",
+)
 @ignored_http
 @brokers_option
 @output_option
-def doctor(verbose: bool, brokers: Any, output: str) -> int:
+def doctor(verbose: bool, bundle: str | None, brokers: Any, output: str) -> int:
     """Check the cluster's health, and suggest what to do. Exits with status 10 if there is a problem."""
-    try:
-        with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
-            findings, has_verdict = _check_cluster(client)
-    except (TimedOut, ControllerUnavailable):
-        reasons = [text for error in together(contact_error, brokers) if (text := _waits_for_quorum(error))]
-        if not reasons:
-            raise
-        reason = " ".join(reasons)
-        advice = RESCUE_RECORDS if NO_QUORUM_LEFT in reason else WITHOUT_QUORUM
-        findings, has_verdict = [Finding("bad", "cluster", None, reason, advice)], True
+    findings, has_verdict = _diagnose(brokers) if bundle is None else _diagnose_into_bundle(brokers, bundle)
     findings = [each._replace(text=with_cluster(each.text), do=each.do and with_cluster(each.do)) for each in findings]
     if output == "json":
         click.echo(json.dumps([_json_row(finding) for finding in findings], indent=2 if sys.stdout.isatty() else None))
@@ -113,6 +111,34 @@ def doctor(verbose: bool, brokers: Any, output: str) -> int:
         for line in summary(findings):
             click.echo(line)
     return UNHEALTHY if any(f.status == "bad" for f in findings) or findings[0].status == "warn" else 0
+
+
+def _diagnose(brokers: Any) -> tuple[list[Finding], bool]:
+    """Like `_check_cluster`, also for nodes that serve no clients because they have no quorum."""
+    try:
+        with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
+            return _check_cluster(client)
+    except (TimedOut, ControllerUnavailable):
+        reasons = [text for error in together(contact_error, brokers) if (text := _waits_for_quorum(error))]
+        if not reasons:
+            raise
+        reason = " ".join(reasons)
+        advice = RESCUE_RECORDS if NO_QUORUM_LEFT in reason else WITHOUT_QUORUM
+        return [Finding("bad", "cluster", None, reason, advice)], True
+
+
+def _diagnose_into_bundle(brokers: Any, path: str) -> tuple[list[Finding], bool]:
+    """Like `_diagnose`, and write a bundle, even if the cluster cannot be reached."""
+    from nebula.cli import bundle  # the other uses of the command need none of its imports
+
+    bundle.check_new(path := path or bundle.default_name())
+    try:
+        findings, has_verdict = _diagnose(brokers)
+    except ClientError as error:
+        bundle.write_bundle(path, brokers, error)
+        raise
+    bundle.write_bundle(path, brokers, [finding._asdict() for finding in findings])
+    return findings, has_verdict
 
 
 def _check_cluster(client: Any) -> tuple[list[Finding], bool]:

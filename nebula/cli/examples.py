@@ -128,7 +128,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "members remove": ("nebula members remove n4", "nebula members remove n4 --yes"),
     "leader": ("nebula leader", "nebula leader orders 2"),
     "raft": ("nebula raft", "nebula raft orders-0", "nebula raft -w"),
-    "doctor": ("nebula doctor", "nebula doctor -v -b 10.0.0.1:7001"),
+    "doctor": ("nebula doctor", "nebula doctor -v -b 10.0.0.1:7001", "nebula doctor --bundle"),
     "explain": ("nebula explain orders-0", "nebula explain billing"),
     "log": ("nebula log ls ./data_n1", "nebula log verify ./data_n1"),
     "log ls": ("nebula log ls ./data_n1",),

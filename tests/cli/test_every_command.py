@@ -101,6 +101,7 @@ CASES = [
     Case("leader orders 0"),
     Case("raft orders"),
     Case("doctor"),
+    Case("doctor --bundle {d}/bundle{n}.zip"),
     Case("upgrade"),
     Case("explain orders"),
     Case("explain billing"),

@@ -292,6 +292,7 @@ nebula tier purge
     *lines("""
 nebula topic create orders --if-not-exists
 nebula members balance --replicas 1
+nebula doctor --bundle -o json
 echo '[topics.orders]' | nebula apply - --check -o json
 """, since=EIGHTH),
     Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
