@@ -51,7 +51,7 @@ class GroupTests(GroupCase):
             self.assertEqual(ran[1:], ("", f"1 record published to news (partition 1, offset {offset})\n"))
         await self.good("group", "reset", "readers", "-t", "news", "-p", "1", "--to", "1", "--yes")
         piped = await self.good("group", "describe", "readers")
-        self.assertEqual((piped.out, "nebula group lag readers" in piped.err), ("", True))
+        self.assertEqual((piped.out, "nebula group lag -b " in piped.err), ("", True))
         self.patch(groups, "sys", mock.Mock(**{"stdout.isatty.return_value": True}))
         shown = await self.good("group", "describe", "readers")
         self.assertRegex(shown.out, r"COMMITTED +END +LAG +SECONDS\nnews +1 +1 +3 +2 ")

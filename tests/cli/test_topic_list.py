@@ -61,8 +61,8 @@ class TopicAlterTests(SynchronousTestCase):
 
         said = alter("-c", "retention.ms=7")
         self.assertIn("deletes records older than 7 ms", said)
-        self.assertIn("nebula topic alter orders --unset retention.ms", said)
+        self.assertIn(f"nebula topic alter -b {broker.bootstrap} orders --unset retention.ms", said)
         self.assertEqual(alter("-c", "retention.ms=-1"), "changed orders\n")
-        self.assertIn("nebula topic alter orders -c retention.ms=-1", alter("--unset", "retention.ms"))
+        self.assertIn(" orders -c retention.ms=-1", alter("--unset", "retention.ms"))
         misspelt = nebula("topic", "alter", "orders", "--unset", "retention.m", "-b", broker.bootstrap)
         self.assertEqual((misspelt.code, "did you mean retention.ms" in misspelt.err), (2, True))

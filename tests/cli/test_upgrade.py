@@ -28,9 +28,9 @@ class UpgradeTests(Live):
 
     async def test_before_and_after(self) -> None:
         """Broken: somebody uses what an older node cannot read, or is not told how to go on."""
-        self.assertIn("Finalize it with `nebula upgrade`", (await self.ran("doctor")).out)
+        self.assertIn("Finalize it with `nebula upgrade -b ", (await self.ran("doctor")).out)
         refused = await self.ran("quota", "set", "--user", "ann", "producer_byte_rate=1000")
-        self.assertIn("run `nebula upgrade`", refused.err)
+        self.assertIn("run `nebula upgrade -b ", refused.err)
         await self.good("topic", "create", "orders", "-p", "1")
         for change in (
             ("quota", "set", "--user", "ann", "producer_byte_rate=1000"),

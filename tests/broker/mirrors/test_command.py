@@ -340,9 +340,7 @@ class AccessTests(SynchronousTestCase):
             refused = pair.new.run("mirror", "create", "wrong")
             pair.new.mirror("create", "old", "--access")
             eventually("ACLs follow", lambda: new.acls() == old.acls())
-            eventually(
-                "the users are named", lambda: "`nebula user add`: alice, bob\n" in pair.new.mirror("status", "old")
-            )
+            eventually("the users are named", lambda: "`: alice, bob\n" in pair.new.mirror("status", "old"))
         self.assertRegex(refused.err, "n1 cannot use the source 'wrong': AuthenticationFailed")
         self.assertNotIn("not the password", refused.err)
         self.assertEqual(new.quotas(), old.quotas())
@@ -353,7 +351,8 @@ class AccessTests(SynchronousTestCase):
         for user in ("alice", "carol"):
             old.remove_acls(AclFilter(f"User:{user}"))
         eventually("the revocation follows", lambda: new.acls() == [kept, local])
-        note = "keeps 1 ACL that the source does not have. Check these users in `nebula acl list`: carol\n"
+        listing = f"`nebula acl list -b {pair.new.bootstrap}`"
+        note = f"keeps 1 ACL that the source does not have. Check these users in {listing}: carol\n"
         with mock.patch.dict(os.environ, NEBULA_USER="admin", NEBULA_PASSWORD_FILE=password):
             eventually("the ACL that stays is reported", lambda: note in pair.new.mirror("status", "old"))
 

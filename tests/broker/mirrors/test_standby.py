@@ -169,7 +169,7 @@ class AccessTests(SynchronousTestCase):
         new = pair.new.client
         old.remove_user("alice")
         eventually("the removal follows", is_copied)
-        eventually("a note", lambda: "`nebula user list`: carol\n" in pair.new.mirror("status", "old"))
+        eventually("a note", lambda: f"user list -b {pair.new.bootstrap}`: carol\n" in pair.new.mirror("status", "old"))
 
 
 class FenceTests(SynchronousTestCase):

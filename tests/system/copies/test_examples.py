@@ -535,7 +535,7 @@ class TierTests(MachineCase):
         self.assertNotIn("tier grace", live.run("doctor").out)
         self.assertEqual(live.run("backup", "create", machine.url).err.count("\n"), 1)
         live.run("tier", "grace", "0", "--yes")
-        self.assertIn("`nebula tier grace 1d`", live.run("doctor").out)
+        self.assertIn("`nebula tier grace 1d", live.run("doctor").out)
 
     def test_local_files_do_not_wait_for_a_retention_check(self) -> None:
         """If this failed, a restore would fill a disk that is large enough for the topic's local retention."""

@@ -80,7 +80,7 @@ class MigrationTests(SynchronousTestCase):
         self.assertRegex(
             said, r"open to producers, except for unclean.leader.election.enable=true of topic unclean \([^;]*$"
         )
-        self.assertIn("create them with `nebula user add`: admin, alice", said)
+        self.assertRegex(said, "create them with `nebula user add[^`]*`: admin, alice")
         moved = new.client(user="admin", password=PASSWORD)
         for topic in TOPICS:
             self.assertEqual(records(moved, topic), records(old, topic))

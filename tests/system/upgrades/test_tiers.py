@@ -65,7 +65,7 @@ class TierUpgradeTests(SynchronousTestCase):
         """Finalize the upgrade, and check that uploads continue and leave the earlier objects unchanged."""
         before = self.store.list("tiers")
         self.assertEqual(nebula("upgrade", "--yes", "-b", self.cluster.bootstrap).code, 0)
-        self.assertIn("`nebula tier grace 1d`", nebula("doctor", "-b", self.cluster.bootstrap).out)
+        self.assertIn("`nebula tier grace 1d -b ", nebula("doctor", "-b", self.cluster.bootstrap).out)
         self.metadata()
         self.archive()
         self.assertEqual(self.store.list("tiers")[: len(before)], before)
