@@ -286,5 +286,5 @@ class DoctorTests(Live):
         for name in ("copy", "copy-0"):
             said = (await self.ran("explain", name)).out
             self.assertEqual(("restore" in said, "healthy" in said), (True, False), said)
-        await self.good(*ran.out.partition("restored so far, run `nebula ")[2].partition("`")[0].split())
+        await self.good(*ran.out.partition("restored so far, run `nebula ")[2].partition("`")[0].split(), "--yes")
         await self.until("Everything works.", "doctor")

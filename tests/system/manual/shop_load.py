@@ -97,7 +97,10 @@ class ShopLoad:
         assert producer.flush(START_S) == 0
 
     def billing(self, is_stopping, user="billing", password=PASSWORD):
-        with self.client(user, password) as client, client.consume("orders", group="billing") as records:
+        with (
+            self.client(user, password) as client,
+            client.consume("orders", group="billing", commit_on_close=True) as records,
+        ):
             while not is_stopping():
                 self.billed += [int(each.value) for each in records.poll(timeout=PAUSE_S)]
 

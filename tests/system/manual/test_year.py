@@ -13,6 +13,7 @@ import subprocess
 import time
 from functools import partial
 from pathlib import Path
+from zipfile import ZipFile
 
 from nebula.testing.processes import START_S, ClusterFailed, ProcessCluster, eventually
 from tests.support.authorities import pem, sign
@@ -278,6 +279,9 @@ class YearTests(RunbookCase):
         self.live.kill("n2")
         self.wait_for("nebula doctor", "Do: start n2")
         self.load.assert_progress("the loss of n2")
+        self.type("nebula doctor --bundle", any_exit=True)
+        with ZipFile(*self.folder.glob("*.zip")) as bundle:
+            self.assertIn("n2", bundle.read("doctor.json").decode())
         self.live.wipe("n2")
         self.live.run_node("n2")
         self.assert_healthy()
