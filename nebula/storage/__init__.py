@@ -78,9 +78,10 @@ Off the hot path
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader,
-    by the scrubber (`scrub.py`), or with ``verify``. After a power failure the marks are up to a second old. So two
-    kinds of corruption look like a torn write, and are cut: changed or missing bytes after the mark in a segment whose
-    write bypassed the journal, and changed bytes in the journal's last frame.
+    by the scrubber (`scrub.py`), or with ``verify``. After a power failure the marks are some seconds old, until the
+    journal's replay raises them. Two kinds of corruption remain that look like a torn write, and are cut: changed or
+    missing bytes of the latest writes that bypassed the journal, if no entry of their log follows them there, and
+    changed bytes in the journal's last frame.
     The producers' state is rebuilt from the batches' headers without their checksums; transaction markers are verified.
 
 All files are used through a `Disk`. Nothing here knows a clock, a thread or a real file.

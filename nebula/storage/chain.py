@@ -109,6 +109,8 @@ class Chain:
         """The segments, oldest first. Only this class changes them."""
         self.active = active or self._begin(outline.start.position)
         """The file and the index of the last segment."""
+        self._written_back = self.rows[-1].base, self.rows[-1].size
+        """The segment and the byte up to which `take_dirty_bytes` has come."""
 
     @property
     def end(self) -> Position:
@@ -329,6 +331,17 @@ class Chain:
     def hand_out_names(self) -> list[Syncable]:
         """Like `hand_out`, when a frame of the journal holds the `unsynced_ranges`: only new names are left to sync."""
         return self._unsynced.hand_out_names(self.active.file)
+
+    def take_dirty_bytes(self, base: Position, max_bytes: int) -> tuple[int, int, int]:
+        """Return the start and the end of a segment's next bytes that no checkpoint of the journal has written back,
+        and the segment's size. The caller writes them back. Some may be on disk already."""
+        row, (last_base, last_end) = self.rows[self.at(base)], self._written_back
+        if row.base != base or base < last_base <= self.rows[-1].base:
+            return 0, 0, 0
+        start = min(last_end, row.size) if base == last_base else 0
+        end = min(start + max_bytes, row.size)
+        self._written_back = base, end
+        return start, end, row.size
 
     def fence(self) -> None:
         """Keep a replay of the journal from writing to this chain's segments,

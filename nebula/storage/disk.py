@@ -64,6 +64,12 @@ class Disk(Protocol):
         :raises OSError: also if a sync of any log's file has failed before, because the OS reports that only once.
         """
 
+    def start_writeback(self, path: str, start: int, end: int) -> None:
+        """Let the disk begin to write these bytes of a file, if it exists. Any thread may call this.
+
+        It promises nothing, and a later sync still reports every failure.
+        """
+
     def read_file(self, path: str) -> bytes: ...
     def replace_file(self, path: str, data: bytes) -> None:
         """Replace a file's content, atomically and durably: temporary file, fsync, rename, fsync of the directory."""

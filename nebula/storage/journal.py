@@ -12,10 +12,11 @@ Rules:
    have their segments synced, and so do all writes while the ring is full. Frames and bypasses share one queue of sync
    rounds, so no frame counts before an earlier bypass. The name of a new segment is synced in the round of
    its first frame.
-2. A checkpoint notes the ring's head, syncs the segments, waits for the sync rounds in flight,
-   and only then moves the ring's start. Compaction leaves a segment alone while a replay could write to it.
-3. A start writes the entries into their segments even if these look intact, syncs them, closes the journal,
-   and only then opens logs.
+2. A checkpoint notes the ring's head, syncs the segments (`spread_sync.py`), waits for the sync rounds in flight,
+   syncs the logs' marks, and only then moves the ring's start. Compaction leaves a segment alone while a replay could
+   write to it.
+3. A start writes the entries into their segments even if these look intact, syncs them, raises the logs' marks,
+   closes the journal, and only then opens logs.
 4. One frame is in flight at a time, and it shares no block with another. So only the last frame can be torn.
    The checksum covers a frame's number and a salt that is drawn at each start, so old frames need not be erased.
 5. A later frame behind a bad one proves corruption (durability rule 4). Each frame repeats the entry table of the one
@@ -37,15 +38,18 @@ Rules:
 
 The ring is created in the background and grows with the load, from 1 MiB to at most 64 MiB, so it neither slows a start
 nor fills a small disk. With less than about 16 MiB free, a node runs without a journal. A checkpoint begins when the
-ring is half full, or its oldest frame is 0.1 s old for each written partition: at least 1 s, at most 30 s.
+ring is half full, or its oldest frame is 0.1 s old for each written partition: at least 1 s, at most 30 s. Each
+begins earlier by a random share, because all replicas get the same bytes, and their rings would fill together.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 from nebula.levels import JOURNAL, JOURNAL_SIZE, FinalizedLevel
 from nebula.model import GroupID, Position
@@ -67,6 +71,7 @@ from nebula.storage.journal_format import (
     write_journal_header,
 )
 from nebula.storage.layout import NodeLayout, SegmentFiles
+from nebula.storage.spread_sync import SPREAD, Pieces, SpreadSync, Timers, UnsyncedSegments
 
 GROWTH_FACTOR = 4
 """The ring grows by this factor when it is half full before a checkpoint is due by age."""
@@ -97,6 +102,10 @@ class JournalSettings:
     age_per_log_s: float = 0.1
     max_age_s: float = 30.0
     """A checkpoint is due when the oldest frame is `age_per_log_s` old for each log to sync, within these bounds."""
+    jitter: float = 0.2
+    """The largest share by which a checkpoint begins earlier."""
+    piece_bytes: int = 256 << 10
+    """A checkpoint gives the disk so much at a time. A frame's sync may have to wait for that."""
 
 
 class Ring:
@@ -116,12 +125,14 @@ class Ring:
         return self.end - RING_START
 
     @property
-    def is_half_full(self) -> bool:
-        """Whether half of the usable space is in use.
-        Space that is added while the frames wrap around is usable only after a release."""
-        if self.used and self.head <= self._tail:
-            return self.used >= self._tail - self.head
-        return 2 * self.used >= self.size > 0
+    def free(self) -> int:
+        """The usable space. Space that is added while the frames wrap around is usable only after a release."""
+        return self._tail - self.head if self.used and self.head <= self._tail else self.size - self.used
+
+    def share_taken(self, used_before: int = 0) -> float:
+        """Return the share of the usable space that frames have taken since `used_before` bytes were in use."""
+        taken = self.used - used_before
+        return taken / (taken + self.free) if taken or self.free else float(self.size > 0)
 
     def free_extent(self, wanted: int) -> tuple[int, int]:
         """Return the position and the size of the free space for the next frame. It may be smaller than `wanted`."""
@@ -143,21 +154,15 @@ class Ring:
             self.head = self._tail = RING_START
 
 
-class UnsyncedSegments:
-    """The segments that some frames write to, and that a checkpoint must sync before it frees these frames."""
+class JournaledLogs(NamedTuple):
+    """The calls with which a checkpoint reaches the node's logs."""
 
-    def __init__(self) -> None:
-        self.groups: dict[GroupID, dict[Position, SegmentFiles]] = {}
-        """The bases of each log's segments."""
-        self.sealed: list[File] = []
-        """Files of sealed segments, which stay open until then (rule 7)."""
-
-    def paths(self, groups: Iterable[GroupID]) -> list[str]:
-        return [files.segment(base) for group in groups for base, files in self.groups.get(group, {}).items()]
-
-    def close(self) -> None:
-        while self.sealed:
-            self.sealed.pop().close()
+    report_frames: Callable[[], None]
+    """Makes a foreign writer report its frames and their logs (`NodeJournal.appended`, `Chain.journaled`)."""
+    find_chain: Callable[[GroupID], Chain | None]
+    """Returns the current chain of a log that is open."""
+    write_marks: Callable[[], None]
+    """Writes the marks that have moved, without a sync."""
 
 
 class NodeJournal:
@@ -174,13 +179,13 @@ class NodeJournal:
         level: FinalizedLevel,
         clock: Callable[[], float],
         rng: random.Random,
-        before_checkpoint: Callable[[], None],
+        timers: Timers | None,
+        logs: JournaledLogs,
         after_syncs: Callable[[ErrorCallback], None],
     ) -> None:
         """
         :param number: of the first frame, as `replay_journal` returns it.
-        :param before_checkpoint: makes a foreign writer report its frames and their logs (`appended`,
-            `Chain.journaled`).
+        :param timers: pace the checkpoints. Without them each syncs all its segments at once.
         :param after_syncs: calls back when all sync rounds that were requested so far are over.
         """
         self._disk = disk
@@ -189,9 +194,12 @@ class NodeJournal:
         self._jobs = LogJobs(background)
         self._level = level
         self._clock = clock
-        self._before_checkpoint = before_checkpoint
+        self._timers = timers
+        self._logs = logs
         self._after_syncs = after_syncs
         self._salt = rng.getrandbits(63) + 1
+        self._jitter = random.Random(self._salt)
+        self._draw_threshold()
         self._number = number
         self._repeated = b""
         self._file: File | None = None
@@ -204,6 +212,7 @@ class NodeJournal:
         self._syncing: UnsyncedSegments | None = None
         """The segments of the checkpoint that is in progress, or that has to be tried again."""
         self._checkpointing = False
+        self._spread_sync: SpreadSync | None = None
         self._oldest_at = 0.0
         """When the first frame was written that no checkpoint has noted."""
         self._logs_checkpointed = 0
@@ -304,7 +313,7 @@ class NodeJournal:
         `nbytes` with padding, and the entry `table` of the last one.
 
         Each log in these frames must be reported by `Chain.journaled` before Python changes it, and at the latest in
-        `before_checkpoint`. This method calls nobody; `tick` or `synced` begins the checkpoint that may be due now.
+        `report_frames`. This method calls nobody; `tick` or `synced` begins the checkpoint that may be due now.
         """
         if frames:
             self._advance(lease.position, nbytes, frames, table)
@@ -365,8 +374,14 @@ class NodeJournal:
         settings = self._settings
         logs = max(len(self._unsynced.groups), self._logs_checkpointed)
         age_s = min(max(settings.min_age_s, settings.age_per_log_s * logs), settings.max_age_s)
-        if urgent or self._clock() - self._oldest_at >= age_s:
+        if urgent or self._clock() - self._oldest_at >= age_s * self._threshold:
             self.checkpoint()
+        if urgent and self._spread_sync is not None:
+            self._spread_sync.hurry()
+
+    def _draw_threshold(self) -> None:
+        """Choose the share of the age, or of half of the ring, at which the next checkpoint begins."""
+        self._threshold = 1 - self._settings.jitter * self._jitter.random()
 
     def expect_logs(self, count: int) -> None:
         """Let the ring grow to the size needed for `count` logs."""
@@ -375,29 +390,35 @@ class NodeJournal:
 
     def checkpoint_if_half_full(self) -> None:
         """Begin a checkpoint and let the ring grow, if half of it is in use."""
-        if self.ring.is_half_full and not self._checkpointing:
+        if self._spread_sync is not None:
+            self._spread_sync.keep_up()
+        elif not self._checkpointing and 2 * self.ring.share_taken() >= self._threshold:
             self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
             self.checkpoint()
             self._grow()
 
     def checkpoint(self) -> None:
-        """Begin a checkpoint, unless one is in progress (rule 2).
-        Its work on the reactor does not depend on the number of logs."""
+        """Begin a checkpoint, unless one is in progress (rule 2)."""
         if self._checkpointing or self._stopped or self._file is None:
             return
         self._checkpointing = True
-        self._before_checkpoint()
+        self._logs.report_frames()
         segments = self._take_unsynced()
         header = JournalHeader(self._salt, self._number)
         head, used = self.ring.head, self.ring.used
+        interval_s = min(self._clock() - self._oldest_at, self._settings.max_age_s)
         self._oldest_at = self._clock()
         self._logs_checkpointed = len(segments.groups)
+        self._draw_threshold()
 
         def segments_synced(error: BaseException | None) -> None:
+            self._spread_sync = None
             if self._goes_on(error, has_none_left(error)):
                 self._after_syncs(rounds_over)
 
         def rounds_over(error: BaseException | None) -> None:
+            if error is None and not self._stopped:
+                self._logs.write_marks()  # if that fails, the journal stops
             if error is None and not self._stopped:
                 self._submit(lambda: self._write_header(header), start_moved)
 
@@ -409,7 +430,16 @@ class NodeJournal:
                 self.checkpoints += 1
                 segments.close()
 
-        self._submit(lambda: self._sync_segments(segments), segments_synced)
+        self._spread_sync = SpreadSync(
+            Pieces(segments, used, self._settings.piece_bytes, self._logs.find_chain),
+            self._disk,
+            self._timers,
+            spread_s=SPREAD * interval_s,
+            space_taken=partial(self.ring.share_taken, used),
+            submit=self._submit,
+            done=segments_synced,
+        )
+        self._spread_sync.start()
 
     def _take_unsynced(self) -> UnsyncedSegments:
         """Move all unsynced segments to the next checkpoint, together with those of one that was given up."""
@@ -435,13 +465,11 @@ class NodeJournal:
     def _submit(self, work: Callable[[], object], done: ErrorCallback) -> None:
         self._jobs.submit(work, done, lambda: None)
 
-    def _sync_segments(self, segments: UnsyncedSegments) -> None:
-        self._disk.sync_files(segments.paths(segments.groups))
-
     def _write_header(self, header: JournalHeader) -> None:
         """Move the ring's start, by a descriptor of its own:
         a failed write-back must be reported to the frames' descriptor too."""
-        self._disk.sync_files(())  # raises if a sync by another thread has consumed an error of the segments meanwhile
+        # This also raises if a sync by another thread has consumed an error of the segments meanwhile.
+        self._disk.sync_files([self._layout.marks])
         with closing(self._disk.open(self._layout.journal)) as file:
             write_journal_header(file, header)
 
@@ -503,6 +531,8 @@ class NodeJournal:
     def stop(self) -> None:
         """Write no more frames, and begin no more background work."""
         self._stopped = True
+        if self._spread_sync is not None:
+            self._spread_sync.stop()
 
     def fail(self) -> None:
         """Keep all frames for the next start, because a write or sync has failed."""
@@ -519,7 +549,7 @@ class NodeJournal:
             return
         with closing(segments), closing(file), suppress(OSError):  # after an error the next start replays the journal
             if not self.failed:
-                self._sync_segments(segments)
+                self._disk.sync_files(segments.paths(segments.groups))
                 self._write_header(JournalHeader(CLOSED, self._number))
                 remove_durably(self._disk, self._layout.root, [self._layout.journal_size])
 

@@ -15,6 +15,7 @@ from functools import partial
 from nebula.model import START, DecodeError, GroupID
 from nebula.rare_branches import mark_rare
 from nebula.storage.disk import Disk, File, remove_durably
+from nebula.storage.durability import SyncMarks
 from nebula.storage.journal_format import (
     CLOSED,
     RING_START,
@@ -42,6 +43,8 @@ class LogEntries:
     """The entries by the path of their segment, oldest first."""
     newest: JournalEntry | None = None
     """The newest entry, even if it cannot be replayed."""
+    newest_synced: JournalEntry | None = None
+    """The newest entry that is not in the last frame. A later frame proves that its sync round had ended."""
     has_lost: bool = False
     """Whether an entry cannot be replayed because of corruption."""
 
@@ -94,6 +97,8 @@ class JournalContents:
             if number < fence:
                 continue
             found.newest = entry
+            if number < self.next_number - 1:
+                found.newest_synced = entry
             if data is None:
                 found.has_lost = True
             else:
@@ -104,7 +109,8 @@ class JournalContents:
 def replay_journal(disk: Disk, layout: NodeLayout) -> int:
     """Bring the segments up to date and close the journal. Return the number for the next frame.
 
-    Logs that may have lost entries are quarantined first, because the evidence is gone afterwards.
+    Logs that may have lost entries are quarantined, and the marks of the others are raised, before the journal is
+    closed, because the evidence is gone afterwards.
 
     :raises OSError: the disk is full or fails. The journal is kept.
     """
@@ -120,6 +126,8 @@ def replay_journal(disk: Disk, layout: NodeLayout) -> int:
                 _quarantine(disk, log, found.newest)
     written = [path for _log, found in entries for path in _replay_log(disk, found)]
     disk.sync_files(written)
+    if not contents.has_unknown_frames:
+        _raise_marks(disk, layout, [(log, found.newest_synced) for log, found in entries if not found.has_lost])
     _close(disk, layout, contents)
     return contents.next_number
 
@@ -150,6 +158,18 @@ def _replay_log(disk: Disk, found: LogEntries) -> list[str]:
             for entry, data in found.segments[path]:
                 segment.pwritev([data], entry.at)
     return paths
+
+
+def _raise_marks(disk: Disk, layout: NodeLayout, synced: list[tuple[LogLayout, JournalEntry | None]]) -> None:
+    """Record that each log was durable up to its entry, with the earlier writes that the journal does not hold.
+    Recovery would take corruption in those for a torn write, if the log's mark is older (durability rule 4)."""
+    entries = [entry for log, entry in synced if entry and disk.exists(log.segment(entry.generation, entry.base))]
+    if not entries:
+        return
+    with closing(SyncMarks(disk, layout.marks)) as marks:
+        for entry in entries:
+            if (entry.generation, entry.end) > (marks.read(entry.group) or (0, START)):
+                marks.move(entry.group, entry.generation, entry.end)
 
 
 def _quarantine(disk: Disk, layout: LogLayout, newest: JournalEntry | None) -> None:

@@ -36,7 +36,11 @@ VOTERS = ME, LEADER, Voter("n3", "disk-3")
 LARGE = 2000
 """Bytes of a record that bypasses the journal."""
 SETTINGS = JournalSettings(
-    initial_bytes=16 * BLOCK_BYTES, max_bytes=16 * BLOCK_BYTES, bypass_bytes=LARGE, bypass_bytes_per_log=LARGE // 2
+    initial_bytes=16 * BLOCK_BYTES,
+    max_bytes=16 * BLOCK_BYTES,
+    bypass_bytes=LARGE,
+    bypass_bytes_per_log=LARGE // 2,
+    jitter=0,
 )
 
 
@@ -256,6 +260,7 @@ class CheckpointTests(JournalTestCase):
         node = Follower(self.disk, 20, background=background)
         background.run()
         node.write(*node.sent)
+        node.replicas.write_marks()
         before = self.disk.count
         node.journal.checkpoint()
         while background.queue:
@@ -403,9 +408,9 @@ class RingTests(SynchronousTestCase):
         ring.release(RING_START + 6 * BLOCK_BYTES, 6 * BLOCK_BYTES)
         ring.take(ring.free_extent(BLOCK_BYTES)[0], BLOCK_BYTES)
         ring.end += 100 * BLOCK_BYTES
-        self.assertFalse(ring.is_half_full)
+        self.assertLess(ring.share_taken(), 0.5)
         ring.take(ring.head, 2 * BLOCK_BYTES)
-        self.assertTrue(ring.is_half_full)
+        self.assertGreaterEqual(ring.share_taken(), 0.5)
 
     def test_a_wrapped_ring_ends_at_its_oldest_frame(self):
         """If this failed, new frames would overwrite frames whose segments are not synced."""
@@ -608,6 +613,47 @@ class CorruptionTests(JournalTestCase):
         self.disk.replace_file(LogLayout(LAYOUT.log(2, "t-2")).quarantine, Quarantine(far).encode())
         self.corrupt(1)
         self.assertEqual(Follower(self.disk, 3).replicas.groups[2].log.quarantine, far)
+
+
+class MarkTests(JournalTestCase):
+    """Corruption in a segment, found after a power cut that came before the marks were written."""
+
+    def corrupt_and_restart(self, node):
+        (segment,) = self.disk.durable_files(LAYOUT.log(1, "t-1"), ".log")
+        segment.flip(len(joined(node.sent[1][:2])) - 1, 0)
+        self.disk.crash(LoseAll())
+        return Follower(self.disk, 2).replicas.groups[1].log
+
+    def test_before_a_synced_frame(self):
+        """If this failed, a replica would cut acknowledged records off as a torn write, and vote without them."""
+        node = Follower(self.disk, 2)
+        node.write(1, size=LARGE)
+        node.write(1)
+        node.write(2)
+        self.assertEqual(self.corrupt_and_restart(node).quarantine, node.sent[1][-1].end)
+
+    def test_in_freed_frames(self):
+        """If this failed, a checkpoint would destroy the only evidence of how far a log was durable."""
+        node = Follower(self.disk, 2)
+        node.write(1)
+        node.journal.checkpoint()
+        self.assertEqual(self.corrupt_and_restart(node).quarantine, node.sent[1][-1].end)
+
+    def test_the_last_frame_proves_nothing(self):
+        """If this failed, a torn bypass whose round had not ended would quarantine its log, perhaps on all nodes."""
+        node = Follower(self.disk, 2)
+        node.write(1, size=LARGE)
+        node.write(1)
+        self.assertIsNone(self.corrupt_and_restart(node).quarantine)
+
+    def test_truncated_entries_prove_nothing(self):
+        """If this failed, a log that was truncated would be quarantined for lacking its former end."""
+        node = Follower(self.disk, 2)
+        for _ in range(4):
+            node.write(1)
+        node.write(2)
+        node.write(1, term=2, keep=2, size=LARGE)
+        self.assert_survives(node)
 
 
 class DiskSpaceTests(JournalTestCase):

@@ -65,6 +65,7 @@ class ReplicaService(NodeService):
             ballot_syncs=data.ballot_syncs,
             at_turn_end=partial(at_turn_end, reactor),
             clock=env.clock.seconds,
+            timers=env.clock,
             rng=env.system.rng,
             stirred=partial(self._timer.call_within, TICK),
             catch_up=CatchUpPacer(reactor, peers.queued_bytes),

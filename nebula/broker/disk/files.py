@@ -354,6 +354,11 @@ class RealDisk:
         if self.sync_error is not None:
             raise self.sync_error
 
+    def start_writeback(self, path: str, start: int, end: int) -> None:
+        """See `nebula.storage.disk.Disk`."""
+        if start < end:
+            self._for_each([path], lambda fd: self.system.start_writeback(fd, start, end - start))
+
     def _for_each(self, paths: Iterable[str], call: Callable[[int], object]) -> list[str]:
         """Call `call` with a descriptor of each file, and return the paths of those that do not exist."""
         missing = []

@@ -130,10 +130,10 @@ class FileSystemSync:
 _begin_writing = getattr(LIBC, "sync_file_range", lambda *_: 0)
 
 
-def start_writeback(fd: int) -> None:
-    """Let the disk begin with a file that is about to be synced.
+def start_writeback(fd: int, offset: int = 0, length: int = 0) -> None:
+    """Let the disk begin with a file that is about to be synced; with a `length` of 0, up to the file's end.
     This promises nothing, and takes no failure away from fdatasync."""
-    _begin_writing(fd, ctypes.c_int64(0), ctypes.c_int64(0), 2)  # all of it; SYNC_FILE_RANGE_WRITE
+    _begin_writing(fd, ctypes.c_int64(offset), ctypes.c_int64(length), 2)  # SYNC_FILE_RANGE_WRITE
 
 
 MAX_PARALLEL_SYNCS = 32
@@ -256,7 +256,7 @@ class System(Protocol):
     def syncfs_from_now(self, path: str) -> SyncFileSystem | None:
         """See `syncfs.syncfs_from_now`."""
 
-    def start_writeback(self, fd: int) -> None: ...
+    def start_writeback(self, fd: int, offset: int = 0, length: int = 0) -> None: ...
     def sync_in_parallel(self, sync: Callable[[W], object], files: Sequence[W]) -> None: ...
     def is_cached(self, fd: int, offset: int) -> bool: ...
     def is_in_memory(self, path: str) -> bool: ...

@@ -38,7 +38,8 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.native.boundary import DeferredEntries
 from nebula.storage import CorruptLog
-from nebula.storage.journal import NO_ENTRIES, NodeJournal
+from nebula.storage.chain import Chain
+from nebula.storage.journal import NO_ENTRIES, JournaledLogs, NodeJournal
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
 
@@ -92,9 +93,12 @@ class Drain:
         failed: Callable[[BaseException], None],
         broken: Callable[[Replica, NebulaError], None],
         step_down_after_pause: Callable[[], object],
+        find_chain: Callable[[GroupID], Chain | None],
+        write_marks: Callable[[], None],
     ) -> None:
         """`step_down_after_pause` is called before a turn's work: a process that was paused must notice it before any
-        message leaves (see `Replicas`). The journal is replayed here, so no log may be open yet."""
+        message leaves (see `Replicas`). The journal is replayed here, so no log may be open yet.
+        For the last two, see `JournaledLogs`."""
         self._peers = environment.peers
         self._log_syncs = environment.log_syncs
         self._ballots = ballots
@@ -134,9 +138,14 @@ class Drain:
             level=environment.level,
             clock=environment.clock,
             rng=environment.rng,
-            before_checkpoint=lambda: self.fast_path.report_progress() if self.fast_path is not None else None,
+            timers=environment.timers,
+            logs=JournaledLogs(self._report_frames, find_chain, write_marks),
             after_syncs=lambda done: self._log_syncs.request((), 0, done),
         )
+
+    def _report_frames(self) -> None:
+        if self.fast_path is not None:
+            self.fast_path.report_progress()
 
     def mark(self, replica: Replica) -> None:
         """Schedule `replica`, which may have pending work, for the end of this turn.

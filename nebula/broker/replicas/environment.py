@@ -16,6 +16,7 @@ from nebula.records.entries import StartRecord
 from nebula.storage.background import Background, ImmediateBackground
 from nebula.storage.disk import Disk
 from nebula.storage.journal import JournalSettings
+from nebula.storage.spread_sync import Timers
 
 CONTROLLER: GroupID = 0
 """The group whose log is the cluster's state."""
@@ -117,6 +118,8 @@ class ReplicaEnvironment:
     background: Background = field(default_factory=ImmediateBackground)
     """Writes the files that no request waits for."""
     journal: JournalSettings = field(default_factory=JournalSettings)
+    timers: Timers | None = None
+    """Pace the journal's checkpoints. Without them each syncs all its segments at once."""
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """The finalized cluster level: the formats that all nodes can read."""
     catch_up: CatchUpPacer | None = None

@@ -65,7 +65,13 @@ class ReplicaHost:
         """The cluster level, which determines the format of replicas' files.
         The owner of the cluster state keeps it current."""
         self.drain = Drain(
-            environment, self.ballots, failed, self._broken, lambda: self.replicas.step_down_after_pause()
+            environment,
+            self.ballots,
+            failed,
+            self._broken,
+            lambda: self.replicas.step_down_after_pause(),
+            lambda group: self.replicas.find_chain(group),
+            lambda: self.replicas.write_marks(),
         )
         self.presence = Presence(environment.peers, environment.clock, settings)
         self.replicas = Replicas(

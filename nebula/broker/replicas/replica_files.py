@@ -220,6 +220,10 @@ class ReplicaFiles:
         with self._marks.held(), self._disk.together(self._layout.partitions):
             yield
 
+    def write_marks(self) -> None:
+        """Write the marks that have moved."""
+        self._marks.write_moved()
+
     def sync_marks(self) -> None:
         """Write the marks that have moved, and make them durable in the background."""
         self._marks.write_moved()

@@ -30,6 +30,7 @@ from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority_of
 from nebula.raft.messages import PreVote
 from nebula.storage import BallotJournal, CorruptLog, NebulaLog
+from nebula.storage.chain import Chain
 from nebula.storage.disk import is_full
 from nebula.storage.log import SEGMENT_BYTES
 
@@ -601,6 +602,18 @@ class Replicas(ReplicaListener):
                 saved += bool(self._drain.call_replica(replica, replica.save_soon, at_least))
             if saved == CHECKPOINTS_PER_TICK:
                 return
+
+    def find_chain(self, group: GroupID) -> Chain | None:
+        """Return the segments of a replica with the fast path's progress; None unless it is open."""
+        replica = self.groups.get(group)
+        return replica.log.chain if replica is not None and not replica.stopped else None
+
+    def write_marks(self) -> None:
+        """Write the marks that have moved, without a sync."""
+        try:
+            self._files.write_marks()
+        except OSError as error:
+            self._drain.disk_failed(error)
 
     def give_up(self, replica: Replica, error: NebulaError) -> None:
         """Stop a replica after corruption or a broken invariant. The other replicas continue without it."""

@@ -9,6 +9,7 @@ from nebula.storage.chain import Chain, Unsynced
 from nebula.storage.journal import NodeJournal, Ring
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.log import Compaction
+from nebula.storage.spread_sync import Piece, Pieces, SpreadSync
 from tests.support.mutants.catchers import Seeds, Test
 from tests.support.mutants.mutation import Mutant
 
@@ -16,6 +17,8 @@ FRAMES = "storage.test_journal.FrameTests"
 CHECKPOINTS = "storage.test_journal.CheckpointTests"
 CRASHES = "storage.test_journal.CrashTests"
 CORRUPTION = "storage.test_journal.CorruptionTests"
+MARKS = "storage.test_journal.MarkTests"
+SPREAD = "storage.test_spread_sync.SpreadTests"
 SPACE = "storage.test_journal.DiskSpaceTests"
 OTHERS = "storage.test_journal.CachingAndLevelTests"
 
@@ -34,14 +37,29 @@ JOURNAL = (
            Chain.hand_out_names, "hand_out_names(self.active.file)", "hand_out_names(self.active.file)[:0]",
            (Test(f"{FRAMES}.test_new_segments"),)),
     Mutant("journal 2: a checkpoint does not sync the segments",
-           NodeJournal._sync_segments, "segments.paths(segments.groups)", "()",
+           Pieces.take_rest, "self._segments.paths(groups)", "[]",
            (Test(f"{CHECKPOINTS}.test_segments_are_synced_first"), Seeds("plain"))),
+    Mutant("journal 2: the pieces of a checkpoint only start the write-back",
+           Piece.run, "disk.sync_files(self.paths)", "pass",
+           (Test(f"{SPREAD}.test_a_power_cut_after_any_piece"),)),
+    Mutant("journal 2: a checkpoint frees frames before the marks are written",
+           NodeJournal.checkpoint, "self._logs.write_marks()", "pass",
+           (Test(f"{MARKS}.test_in_freed_frames"),)),
+    Mutant("journal 3: a replay leaves the marks where they were",
+           journal_replay.replay_journal, "if not contents.has_unknown_frames:", "if False:",
+           (Test(f"{MARKS}.test_before_a_synced_frame"),)),
+    Mutant("journal 3: the last frame raises a mark",
+           JournalContents.entries, "number < self.next_number - 1", "True",
+           (Test(f"{MARKS}.test_the_last_frame_proves_nothing"),)),
+    Mutant("journal 7: a checkpoint continues after a piece has failed",
+           SpreadSync._piece_done, "error is not None or ", "",
+           (Test(f"{SPREAD}.test_a_failed_piece_is_final"),)),
     Mutant("journal 2: a checkpoint frees frames that came after it began",
            NodeJournal.checkpoint, "self._write_header(header)",
            "self._write_header(header._replace(first=self._number))",
            (Test(f"{CHECKPOINTS}.test_writes_during_a_checkpoint"),)),
     Mutant("journal 2: a checkpoint does not ask the fast path for its logs",
-           NodeJournal.checkpoint, "self._before_checkpoint()", "pass",
+           NodeJournal.checkpoint, "self._logs.report_frames()", "pass",
            (Test(f"{FRAMES}.test_a_foreign_writer"),)),
     Mutant("journal 2: a checkpoint does not wait for sync rounds in flight",
            NodeJournal.checkpoint, "self._after_syncs(rounds_over)", "rounds_over(None)",

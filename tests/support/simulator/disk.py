@@ -357,6 +357,9 @@ class SimulatedDisk:
             else:
                 self.sync_dir(path.rpartition("/")[0])
 
+    def start_writeback(self, path: str, start: int, end: int) -> None:
+        """Does nothing: a power cut may keep any sectors that are not synced."""
+
     def read_file(self, path: str) -> bytes:
         if path not in self._seen:
             raise FileNotFoundError(path)

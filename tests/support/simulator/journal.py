@@ -19,6 +19,7 @@ def tiny_journal(rng: random.Random) -> JournalSettings:
         bypass_bytes=rng.choice([0, 150, 400, 1000, 1 << 20]),
         bypass_bytes_per_log=0,
         min_age_s=rng.choice([0.05, 1.0]),
+        piece_bytes=500,
     )
 
 

@@ -41,7 +41,7 @@ class Process:
             machine.files.syncfs_from_now,
         )
         self.files: FileCalls = machine.files
-        self.start_writeback: Callable[[int], None] = lambda _fd: None
+        self.start_writeback: Callable[..., None] = lambda _fd, _offset=0, _length=0: None
         self.is_cached: Callable[[int, int], bool] = lambda _fd, offset: offset % 4 != 1
         self.spent = 0.0
         """Seconds that the present event has taken until now."""

@@ -19,6 +19,7 @@ from nebula.storage import CorruptLog
 from nebula.storage.disk import is_full
 from nebula.storage.layout import NodeLayout
 from tests.support.simulator.calls import calls_through
+from tests.support.simulator.clock import BootClock
 from tests.support.simulator.disk import PowerLost, SimulatedDisk
 from tests.support.simulator.invariants import SimulationFailed
 from tests.support.simulator.partition.background import SimulatedBackground
@@ -89,6 +90,7 @@ class SimulatedNode:
             space=self._space,
             background=SimulatedBackground(world.clock, world.rng.random(), self.guarded),
             journal=world.journal,
+            timers=BootClock(world.clock, self.later),
             verify=world.verify,
         )
         disk.fuse = world.rng.choice([0, 0, 0, 1, 3, 9, 27]) if world.faults_on else 0  # the host replays the journal
