@@ -22,7 +22,7 @@ MAX_UNCOMMITTED = 64 << 20
 class ReadBudget(Protocol):
     """Limits the committed entries that are read for followers. After a refusal, its owner must call `ready` again."""
 
-    def allows(self, follower: Voter) -> bool: ...
+    def allows(self, follower: Voter, position: Position, max_bytes: int) -> bool: ...
     def spend(self, nbytes: int) -> None: ...
 
 
@@ -304,9 +304,9 @@ class Leader:
             is_empty = progress.state is EMPTY_PROBE_DUE
             if latest is None or latest.prev != progress.next or is_empty or not 0 < latest.run.size <= room:
                 paced_by = budget if progress.next < raft.commit and not is_empty else None
-                if paced_by is not None and not paced_by.allows(voter):
-                    return latest
                 limit = min(room, raft.settings.run_bytes)
+                if paced_by is not None and not paced_by.allows(voter, progress.next, limit):
+                    return latest
                 run = Run((), progress.next, 0) if is_empty else raft.tail.run(progress.next, limit)
                 if paced_by is not None:
                     paced_by.spend(run.size)

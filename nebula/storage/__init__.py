@@ -72,9 +72,10 @@ A full disk
     (`broker/disk/space.py`).
 
 Off the hot path
-    The `Background` writes checkpoints, indexes of full segments and start records, and it checkpoints and grows the
-    journal. Truncation, reset and `delete_before` sync in place: they are rare, and Raft relies on them being durable
-    when they return. Each of them first withdraws the background's jobs on the log's files (`background.py`).
+    The `Background` creates logs, writes checkpoints, indexes of full segments and start records, and checkpoints and
+    grows the journal. It also truncates a last segment, while the log's appends wait. Other truncations, reset and
+    `delete_before` sync in place: they are rare, and Raft relies on them being durable when they return. Each of them
+    first withdraws the background's jobs on the log's files (`background.py`).
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader,

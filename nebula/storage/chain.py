@@ -5,7 +5,7 @@ Rules:
 
 1. Writing syncs nothing.
    A segment's name is made durable by the same sync round as the first bytes in it, so before any acknowledgement.
-2. A cut is durable when `cut` returns: other batches may be appended in the place of those that went.
+2. A cut is durable before other batches are appended in the place of those that went.
    So it fences the journal first.
 3. Before `cut` and `remove` the log's jobs are settled, because some of them are about these files.
 """
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import NoReturn, Protocol
 
 from nebula.model import Buffer, InvalidBatch, InvariantBroken, Offset, Position
@@ -24,6 +24,7 @@ from nebula.records.compaction import filler_from, is_filler
 from nebula.records.control import TransactionEnd
 from nebula.records.entries import DATA, Entry, Run
 from nebula.records.record import Record, timed_records
+from nebula.storage.background import Work
 from nebula.storage.disk import Directory, File, Syncable, is_full
 from nebula.storage.layout import SegmentFiles
 from nebula.storage.outline import Outline
@@ -65,8 +66,9 @@ class ChainJournal(Protocol):
     def oldest_segment(self) -> Position | None:
         """Return the base of the oldest segment that a replay could write to, if there is one."""
 
-    def fence(self, path: str) -> None:
-        """Sync the journaled segments, and write a fence file to `path`, so that a replay skips all entries so far."""
+    def prepare_fence(self, path: str) -> Work:
+        """Return the work that syncs the journaled segments and writes a fence file to `path`,
+        so that a replay skips all entries so far."""
 
     def close_sealed(self, file: File) -> None:
         """Close a sealed segment's file once its journaled bytes are synced."""
@@ -141,16 +143,16 @@ class Chain:
         except CorruptLog as corruption:
             self.report_corruption(str(corruption))
 
-    def sealed_range(self, offset: Offset, max_bytes: int) -> tuple[File, int, int] | None:
+    def old_range(self, offset: Offset, max_bytes: int) -> tuple[File, int, int] | None:
         """The file that a read at `offset` needs, and about where the read begins and ends in it.
-        None unless it is a sealed segment.
+        None for the newest records, which were written a moment ago.
 
         :raises CorruptLog: the segment cannot be opened. That is not reported here.
         """
-        if not self.rows[0].base.offset <= offset < self.rows[-1].base.offset:
+        if not self.rows[0].base.offset <= offset < self.active.sparse.marks[-1].position.offset:
             return None
         segment = self.rows[self.at_offset(offset)]
-        file, index = self._sealed.get(segment)
+        file, index = self.active if segment is self.rows[-1] else self._sealed.get(segment)
         start = index.by_offset(offset).at
         return file, start, min(segment.size, start + max_bytes)
 
@@ -347,7 +349,7 @@ class Chain:
         """Keep a replay of the journal from writing to this chain's segments,
         because their bytes are about to change."""
         if self._journal is not None:
-            self._journal.fence(self.files.layout.fence)
+            self._journal.prepare_fence(self.files.layout.fence)()
 
     @property
     def replayed_from(self) -> Position:
@@ -368,12 +370,39 @@ class Chain:
     def cut(self, position: Position) -> None:
         """Cut off everything after `position`."""
         number = self.at(position)
-        at, inside = self.locate(number, position)
-        if inside is not None:  # a filler stands for committed entries, which are never truncated
-            raise InvariantBroken(f"cannot truncate to {position}: inside a filler")
+        at = self._locate_cut(number, position)
         self.fence()
         if number < len(self.rows) - 1:
             self._reopen(number)
+        file = self.active.file
+        self._shorten(position, at)
+        file.truncate(at)
+        file.sync()
+
+    def cut_later(self, position: Position) -> Work:
+        """Cut the last segment at `position`, but only in memory. Return the work for any thread that cuts the file,
+        durably. It may be repeated, and nothing may be appended before it has succeeded."""
+        at = self._locate_cut(len(self.rows) - 1, position)
+        fence = self._journal.prepare_fence(self.files.layout.fence) if self._journal is not None else lambda: None
+        self._shorten(position, at)
+        disk, path = self.files.disk, self.files.segment(self.rows[-1].base)
+
+        def work() -> None:
+            fence()
+            with closing(disk.open(path)) as file:
+                file.truncate(at)
+            disk.sync_files([path])
+
+        return work
+
+    def _locate_cut(self, number: int, position: Position) -> int:
+        at, inside = self.locate(number, position)
+        if inside is not None:  # a filler stands for committed entries, which are never truncated
+            raise InvariantBroken(f"cannot truncate to {position}: inside a filler")
+        return at
+
+    def _shorten(self, position: Position, at: int) -> None:
+        """Let the last segment's row and index end at `position`, which is at byte `at`. The caller syncs its file."""
         segment, (file, index) = self.rows[-1], self.active
         part = prefix(file, index, segment, position)
         if (part.end, part.size) != (position, at):
@@ -381,8 +410,6 @@ class Chain:
         segment.end, segment.size, segment.newest_ms, segment.last = part.end, part.size, part.newest_ms, part.last
         index.cut(at)
         self.cursors.clear()
-        file.truncate(at)
-        file.sync()
         self._unsynced.covered(file, at)
 
     def _reopen(self, number: int) -> None:

@@ -24,6 +24,12 @@ def create_log(disk: Disk, path: str, start: StartRecord, had: Position | None =
     disk.sync_dir(layout.parent)
 
 
+def create_empty_log(disk: Disk, path: str, start: StartRecord, had: Position | None, generation: int) -> None:
+    """Like `create_log`, and make the first segment too, which opening the log would have to do and sync."""
+    create_log(disk, path, start, had, generation)
+    disk.replace_file(LogLayout(path).segment(generation, start.position), b"")
+
+
 def log_exists(disk: Disk, path: str) -> bool:
     """Whether this directory has a log, complete or not."""
     return disk.exists(start_file(path))

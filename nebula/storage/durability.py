@@ -12,7 +12,7 @@ from crc32c import crc32c
 
 from nebula.model import START, GroupID, Position
 from nebula.records.entries import with_checksum
-from nebula.storage.background import Background
+from nebula.storage.background import Background, Work
 from nebula.storage.disk import Disk, is_full
 from nebula.storage.read_errors import read_zero_filled
 
@@ -50,11 +50,15 @@ class Durability:
         if position > self.committed:
             self.committed = position
 
-    def cut(self, position: Position) -> None:
-        """The log will be cut at `position`. When this returns, the mark is not above that, and that is durable."""
-        if self._mark is not None:
-            self._mark.lower(position)
+    def cut(self, position: Position) -> Work:
+        """The log will be cut at `position`, so lower the mark. Return the work that makes that durable."""
+        sync = self._mark.lower(position) if self._mark is not None else _nothing
         self.persisted = min(self.persisted, position)
+        return sync
+
+
+def _nothing() -> None:
+    """Do no work."""
 
 
 _SLOT = struct.Struct(">IIqqq")
@@ -144,8 +148,8 @@ class SyncMarks:
         """Write a group's slot soon."""
         (self._moved if self._held is None else self._held)[group] = generation, position
 
-    def write(self, group: GroupID, generation: int, position: Position, *, sync: bool = False) -> None:
-        """Write a group's slot. Generation 0 empties it."""
+    def write(self, group: GroupID, generation: int, position: Position, *, needed: bool = False) -> None:
+        """Write a group's slot. Generation 0 empties it. Unless it is `needed`, a full disk is no error."""
         if not 0 <= group < MAX_GROUPS:
             return
         if self._held is not None:
@@ -155,12 +159,14 @@ class SyncMarks:
         try:
             self._file.pwritev([_encode_mark(group, generation, position)], group * _SLOT.size)
         except OSError as error:
-            if sync or not is_full(error):
+            if needed or not is_full(error):
                 raise
             return  # the disk is full, so the log continues without a mark
         self._unsynced = True
-        if sync:
-            self._file.sync()
+
+    def sync(self) -> None:
+        """Make the slots that were written durable. Any thread may call this."""
+        self._file.sync()
 
     def sync_soon(self, background: Background) -> None:
         """Sync the file in the background, if anything was written and no sync is in progress."""
@@ -229,14 +235,17 @@ class SyncMark:
             self._position = position
             self._marks.move(self._group, self._generation, position)
 
-    def lower(self, position: Position) -> None:
-        """The log will be cut at `position`, so lower the mark. Durable when this returns."""
-        if self._position is not None and self._position > position:
-            self._position = position
-            self._marks.write(self._group, self._generation, position, sync=True)
+    def lower(self, position: Position) -> Work:
+        """The log will be cut at `position`, so lower the mark. Return the work that makes that durable."""
+        if self._position is None or self._position <= position:
+            return _nothing
+        self._marks.write(self._group, self._generation, position, needed=True)
+        self._position = position
+        return self._marks.sync
 
     def clear(self) -> None:
         """Remove the mark, because the log is new or deleted.
         Durable when this returns, or at the end of `SyncMarks.held`."""
         if self._marks.read(self._group) is not None:
-            self._marks.write(self._group, 0, Position(0, 0), sync=True)
+            self._marks.write(self._group, 0, Position(0, 0), needed=True)
+            self._marks.sync()

@@ -54,7 +54,7 @@ from typing import NamedTuple
 from nebula.levels import JOURNAL, JOURNAL_SIZE, FinalizedLevel
 from nebula.model import GroupID, Position
 from nebula.native.boundary import DeferredEntries, JournalLease
-from nebula.storage.background import Background, ErrorCallback, LogJobs
+from nebula.storage.background import Background, ErrorCallback, LogJobs, Work
 from nebula.storage.chain import Chain
 from nebula.storage.disk import Disk, File, Syncable, has_none_left, is_full, remove_durably
 from nebula.storage.journal_format import (
@@ -345,12 +345,17 @@ class NodeJournal:
         """Return a generation for a new log of `group` that no live entry has (rule 6)."""
         return max((files.generation for files in self.live_segments(group).values()), default=0) + 1
 
-    def fence(self, group: GroupID, path: str) -> None:
-        """Make a replay skip the entries that the group has so far (rule 6). This is durable when it returns."""
-        segments = self.live_segments(group)
-        if segments:
-            self._disk.sync_files([files.segment(base) for base, files in segments.items()])
-            self._disk.replace_file(path, encode_fence(self._salt, self._number))
+    def prepare_fence(self, group: GroupID, path: str) -> Work:
+        """Return the work for any thread that makes a replay skip the entries that the group has so far (rule 6)."""
+        disk, fence = self._disk, encode_fence(self._salt, self._number)
+        paths = [files.segment(base) for base, files in self.live_segments(group).items()]
+
+        def work() -> None:
+            if paths:
+                disk.sync_files(paths)
+                disk.replace_file(path, fence)
+
+        return work
 
     def close_sealed(self, group: GroupID, file: File) -> None:
         """Close the file of a sealed segment, but not before its journaled bytes are synced (rule 7)."""
@@ -569,8 +574,8 @@ class LogJournal:
     def oldest_segment(self) -> Position | None:
         return min(self._journal.live_segments(self._group), default=None)
 
-    def fence(self, path: str) -> None:
-        self._journal.fence(self._group, path)
+    def prepare_fence(self, path: str) -> Work:
+        return self._journal.prepare_fence(self._group, path)
 
     def close_sealed(self, file: File) -> None:
         self._journal.close_sealed(self._group, file)

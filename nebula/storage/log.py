@@ -31,12 +31,12 @@ from nebula.model import START, Buffer, InvariantBroken, Offset, Position
 from nebula.records.batch import Header
 from nebula.records.control import TransactionEnd
 from nebula.records.entries import Entry, Run, StartRecord
-from nebula.storage.background import Background, ImmediateBackground, LogJobs
+from nebula.storage.background import Background, ImmediateBackground, LogJobs, Work
 from nebula.storage.chain import Chain, ChainJournal, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
-from nebula.storage.disk import Disk, Syncable
+from nebula.storage.disk import Disk, Syncable, is_full
 from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.expired_batches import expired_batches
@@ -92,6 +92,7 @@ class NebulaLog(Outlined):
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
+        self._truncation: Work | None = None
         self._mark = mark
         self._level = level
         self._journal = journal
@@ -137,6 +138,7 @@ class NebulaLog(Outlined):
         mark: SyncMark | None = None,
         level: FinalizedLevel | None = None,
         journal: ChainJournal | None = None,
+        is_new: bool = False,
         spares: object = None,
     ) -> NebulaLog:
         """Open a log and recover it.
@@ -147,6 +149,7 @@ class NebulaLog(Outlined):
             Without it corruption after the checkpoint looks like a torn tail.
         :param level: determines which releases must be able to read the files. Without it, only this one.
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
+        :param is_new: this process has just made the log with `create_empty_log`, so there is nothing to recover.
         :param spares: deprecated and ignored.
         :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
         """
@@ -155,7 +158,10 @@ class NebulaLog(Outlined):
         files = SegmentFiles(disk, layout, generation)
         marked = mark.begin(generation) if mark is not None else None
         found = Recovery(files, start, verify=verify, marked=marked, had=mark.had if mark is not None else START)
-        found.run()
+        if is_new:
+            found.open_empty()
+        else:
+            found.run()
         return cls(
             files, found, segment_bytes, background or ImmediateBackground(), mark, level or FinalizedLevel(), journal
         )
@@ -373,15 +379,61 @@ class NebulaLog(Outlined):
 
     def truncate(self, place: Position) -> None:
         """Truncate everything after `place`, with its terms and memberships. Durable when this returns."""
-        if not self.contains(place):
-            raise InvariantBroken(f"cannot truncate to {place}: not in this log")
-        self._jobs.settle()
+        self._begin_truncation(place)
         # First move back everything that says the log has reached further. Otherwise the next start would see bit rot.
         self._checkpoints.cut(place)
-        self._durability.cut(place)
+        self._durability.cut(place)()
         self.compaction.cut(place)
         self._chain.cut(place)
         self.outline.cut(place)
+
+    def _begin_truncation(self, place: Position) -> None:
+        if not self.contains(place):
+            raise InvariantBroken(f"cannot truncate to {place}: not in this log")
+        self._jobs.settle()
+
+    def truncate_soon(self, place: Position, done: Callable[[], None]) -> None:
+        """Like `truncate`, but the usual tail of uncommitted batches leaves the disk in the background.
+
+        Readers see the shorter log at once. Nothing may be appended while `is_truncating`. `done` is called when the
+        background has ended. If `is_truncating` still holds then, the disk was full: call `finish_truncation`.
+        """
+        self._begin_truncation(place)
+        if place < max(self._chain.rows[-1].base, self._checkpoints.claimed, self.compaction.clean):
+            return self.truncate(place)
+        sync_mark, cut_file = self._durability.cut(place), self._chain.cut_later(place)
+        self.outline.cut(place)
+
+        def work() -> None:
+            sync_mark()
+            cut_file()
+
+        def over(error: BaseException | None) -> None:
+            if error is None:
+                self._truncation = None
+            elif not is_full(error):
+                raise error
+            done()
+
+        def withdrawn() -> None:
+            work()
+            over(None)
+
+        self._truncation = work
+        return self._jobs.submit(work, over, withdrawn)
+
+    @property
+    def is_truncating(self) -> bool:
+        """Whether the files still have batches that `truncate_soon` has cut off."""
+        return self._truncation is not None
+
+    def finish_truncation(self) -> None:
+        """Do the work of `truncate_soon` in place, unless it is done."""
+        if self._truncation is not None:
+            self._jobs.settle()
+        if self._truncation is not None:
+            self._truncation()
+            self._truncation = None
 
     def reset(self, start: StartRecord) -> None:
         """Start over from a leader's start record.

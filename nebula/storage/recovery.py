@@ -132,6 +132,10 @@ class Recovery:
         for _ in self.steps():
             pass
 
+    def open_empty(self) -> None:
+        """Open a log whose start file and empty segment are known to be durable. This syncs nothing."""
+        self._open(self._start.position)
+
     def steps(self) -> RecoverySteps:
         """Job: do what `run` does, in steps of about `STEP_BYTES`."""
         try:

@@ -443,12 +443,12 @@ class CrashTests(JournalTestCase):
             self.disk.stop_at = -1
             self.assert_survives(node, random.Random(stop))
 
-    def test_during_a_truncation(self) -> None:
+    def test_during_a_truncation(self, segment_bytes=1 << 20) -> None:
         """If this failed, a replay would bring truncated batches back,
         or a fence would drop the batches before the cut."""
         for stop in range(1, 26):
             self.disk = StoppableDisk()
-            node = Follower(self.disk, segment_bytes=400)
+            node = Follower(self.disk, segment_bytes=segment_bytes)
             for _ in range(6):
                 node.write(1)
             old = node.sent[1]
@@ -465,6 +465,10 @@ class CrashTests(JournalTestCase):
             self.assertTrue(found.startswith(joined(old[:5])), stop)
             self.assertTrue(joined(old).startswith(found) or joined(node.sent[1]).startswith(found), stop)
         self.assertTrue(finished)
+
+    def test_during_a_truncation_of_two_segments(self):
+        """If this failed, a replay would bring back batches that were truncated in place."""
+        self.test_during_a_truncation(segment_bytes=400)
 
     def test_a_fence_of_an_earlier_journal(self) -> None:
         """If this failed, a fence would hide the entries of a new journal, whose frame numbers begin again."""

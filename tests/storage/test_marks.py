@@ -93,7 +93,9 @@ class MarkTests(SynchronousTestCase):
             disk = StoppableDisk()
             log = create(disk, BIG, mark=mark_on(disk))
             entries = fill(log, 6)
-            mark_on(disk)._marks.write(1, 1, entries[-1].end, sync=True)
+            marks = mark_on(disk)._marks
+            marks.write(1, 1, entries[-1].end)
+            marks.sync()
             disk.stop_at = disk.count + stop
             try:
                 log.truncate(place)
@@ -145,7 +147,8 @@ class MarksTests(SynchronousTestCase):
 
     def test_cleared(self) -> None:
         """Broken: a replica that is moved away and back is quarantined for what its earlier log had."""
-        self.marks.write(1, 1, Position(2, 10), sync=True)
+        self.marks.write(1, 1, Position(2, 10))
+        self.marks.sync()
         self.marks.of(1).clear()
         self.disk.crash(random.Random(1))
         self.assertIsNone(SyncMarks(self.disk, "/n1/marks").read(1))

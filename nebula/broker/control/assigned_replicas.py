@@ -11,11 +11,13 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
 
 from attrs import define
 
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.replica_files import NewLog
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.commands import (
     AddPartitions,
@@ -38,10 +40,11 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL, PartitionPlacement, Topic
 from nebula.model import GroupID, NodeName, TopicPartition, Voter
 
-MAX_OPENS_AT_ONCE, TURN_S = 50, 0.015
-"""The maximum number of replicas created or opened per reactor turn, and the time limit in seconds. A busy disk can be
-slow for every new file, and a stall as long as the election timeout would cost this node all its leaderships.
-"""
+TURN_S = 0.003
+"""Seconds for which one reactor turn opens or configures replicas."""
+FEW_OPENS_AT_ONCE, MAX_OPENS_AT_ONCE, MANY_QUEUED = 10, 50, 200
+"""The logs that one background job creates: usually, and while more than `MANY_QUEUED` replicas wait. A few have their
+own files synced, which delays no other log. More share one sync of the file system, which is quicker."""
 ReplicaOpened = Callable[[Replica, bool], None]
 """Called with a replica that was opened, maybe again, and whether it is the one that should lead."""
 
@@ -61,6 +64,8 @@ class AssignedReplicas:
     def __attrs_post_init__(self) -> None:
         self._state = ClusterState()
         self._to_open: deque[GroupID] = deque()
+        self._created: set[GroupID] = set()
+        """The queued groups whose logs were given to the background."""
         self._current = False
         """Whether all commands committed before this node's start are applied."""
         self._missing: set[GroupID] = set()
@@ -151,46 +156,68 @@ class AssignedReplicas:
             self._replicas.afterwards(self._open_some)
 
     def _open_some(self) -> None:
-        if not self._to_open:
-            return
-        opened, new, began = [], 0, self._clock()
-        with self._replicas.together():
-            while self._to_open:
-                group = self._to_open.popleft()
-                new += self._is_new(group)
-                opened.append(self._open(group))
-                late = new >= MAX_OPENS_AT_ONCE or self._clock() - began > TURN_S
-                if late and self._later is not None:
-                    break
+        """Open the next replicas. The queue waits while the background creates the logs of new ones."""
+        opened, began = [], self._clock()
+        were_new = False
+        while self._to_open and self._new_log(self._to_open[0]) is None:
+            group = self._to_open.popleft()
+            opened.append(self._open(group))
+            if group in self._created:
+                were_new = True
+                self._finish_creation(group)
+            if self._later is not None and self._clock() - began > TURN_S:
+                break
         for replica, preferred in filter(None, opened):
             self._opened(replica, preferred)
-        if self._to_open and self._later is not None:
-            self._later(self._open_some, bool(new))
+        if self._to_open and opened and self._later is not None:
+            self._later(self._open_some, were_new and not self._created)
+        elif self._to_open:
+            self._create_some()
 
-    def _is_new(self, group: GroupID) -> bool:
-        """Whether the replica must be created.
-        After a start, most are open or at least on disk, and nothing waits for those."""
-        tp = self._state.topics.by_group.get(group)
-        if tp is None or group in self._replicas.groups or not self._current:
-            return False
-        return not self._replicas.on_disk(group, str(TopicPartition(*tp)))
+    def _create_some(self) -> None:
+        limit = MAX_OPENS_AT_ONCE if len(self._to_open) > MANY_QUEUED else FEW_OPENS_AT_ONCE
+        logs = {new.group: new for new in map(self._new_log, islice(self._to_open, limit)) if new is not None}
+        self._created.update(logs)
+        self._replicas.create_soon(list(logs.values()), self._open_some)
 
-    def _open(self, group: GroupID) -> tuple[Replica, bool] | None:
-        """Open one replica. A founding voter's log begins with all founding voters, even unregistered ones;
-        any other's begins with none."""
+    def _finish_creation(self, group: GroupID) -> None:
+        """Delete a new log again if its replica was deleted or moved away while it was created."""
+        self._created.remove(group)
+        if self._assigned(group) is None:
+            self._replicas.delete(group)
+
+    def _new_log(self, group: GroupID) -> NewLog | None:
+        """The log to create before the replica is opened; None if there is none. After a start, most are on disk."""
+        found = self._assigned(group) if self._current and group not in self._created else None
+        if found is None:
+            return None
+        _topic, tp, info = found
+        return NewLog(group, str(tp), self._founders(info)) if self._replicas.can_create_soon(group, str(tp)) else None
+
+    def _assigned(self, group: GroupID) -> tuple[Topic, TopicPartition, PartitionPlacement] | None:
+        """The partition of a group; None if it was deleted, or moved away from this node."""
         found = self._state.topics.by_group.get(group)
         if found is None:
-            return None  # deleted while queued
+            return None
         topic, tp = self._state.topics.topics[found[0]], TopicPartition(*found)
         info = topic.partitions[tp.partition]
-        if self._me not in info.hosts:
-            return None  # moved away while queued
+        return (topic, tp, info) if self._me in info.hosts else None
+
+    def _founders(self, info: PartitionPlacement) -> tuple[Voter, ...]:
+        """The first members of a new log. A founding voter's has all founding voters, even unregistered ones."""
+        return info.founders if self._replicas.me in info.founders else ()
+
+    def _open(self, group: GroupID) -> tuple[Replica, bool] | None:
+        """Open one replica, unless it was deleted or moved away while it was queued."""
+        found = self._assigned(group)
+        if found is None:
+            return None
+        topic, tp, info = found
         if group not in self._replicas.groups and (not self._current or self._is_awaited(group, tp)):
             self._missing.add(group)
             return None
         segment_bytes = int(effective_config(topic.configs, "segment.bytes"))
-        founders = info.founders if self._replicas.me in info.founders else ()
-        replica = self._replicas.try_open(group, str(tp), founders, tp, segment_bytes, info.term)
+        replica = self._replicas.try_open(group, str(tp), self._founders(info), tp, segment_bytes, info.term)
         if replica is None:
             return None
         _set(replica, info, *_configured(topic))

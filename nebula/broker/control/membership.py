@@ -19,7 +19,7 @@ from twisted.logger import Logger
 
 from nebula.broker.calls.errors import OtherTerm
 from nebula.broker.calls.transport_calls import call_in_term, get_applied_offset
-from nebula.broker.control.assigned_replicas import TURN_S, AssignedReplicas
+from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.calls import Leadership, announce_leaderships, report_unregistered, wait_until_applied
 from nebula.broker.control.cluster_formation import LISTEN_S, ClusterFormation
 from nebula.broker.control.controller import CONTROLLER_TOPIC, SEGMENT_BYTES, Controller, Propagation
@@ -50,9 +50,9 @@ UNLED, LED_WITHIN_S = 100, 5.0
 """Replica creation pauses while more than `UNLED` awake groups have no leader, for at most `LED_WITHIN_S` seconds. On
 an overloaded machine their elections would delay each other and keep restarting.
 """
-MAX_REOPENS_AT_ONCE = 50
+MAX_REOPENS_AT_ONCE, REOPEN_TURN_S = 50, 0.015
 """The maximum number of replicas opened per reactor turn at startup. On a busy machine, where each takes 10 ms,
-`TURN_S` applies first.
+the limit in seconds applies first.
 """
 TICK_S, STARTING_TICK_S = 1.0, 0.05
 """Seconds between periodic ticks, normally and until this node is ready."""
@@ -372,7 +372,7 @@ def _some(files: Iterator[GroupID], seconds: Callable[[], float]) -> list[GroupI
     opened, began = list[GroupID](), seconds()
     for group in files:
         opened.append(group)
-        if len(opened) >= MAX_REOPENS_AT_ONCE or seconds() - began > TURN_S:
+        if len(opened) >= MAX_REOPENS_AT_ONCE or seconds() - began > REOPEN_TURN_S:
             break
     return opened
 

@@ -177,6 +177,8 @@ def waiting_bytes(led: LedSharePartition, wanted: FetchLimits) -> int:
     if len(ranges) > READS or sum(end - first for first, end in ranges) >= wanted.records:
         return wanted.nbytes
     for first, end in ranges:
+        if replica.cold_reads.must_wait(first, wanted.nbytes - found):
+            break
         batches = replica.batches_at(first, wanted.nbytes - found, end)
         if batches.chunks and batches.end < end:
             return wanted.nbytes

@@ -24,11 +24,16 @@ class ShareReader:
     def read(self, offset: Offset, count: int, max_bytes: int, below: Offset) -> Batches:
         """Read the batch that has `offset`, and further ones up to about `count` offsets, within the other two limits.
 
+        If they must be loaded first, there are none, and the replica's watchers are woken later.
+
         :raises CorruptLog, NotLocal, OSError: the log cannot be read.
         """
         if self._kept is not None and self._kept[0] <= offset < self._kept[1].end <= below:
             return self._kept[1]
-        found = self._replica.batches_at(offset, max(1, min(max_bytes, count * self._offset_bytes)), below)
+        nbytes = max(1, min(max_bytes, count * self._offset_bytes))
+        if self._replica.cold_reads.must_wait(offset, nbytes):
+            return Batches([], offset, self._replica.producers.state.transactions.aborted)
+        found = self._replica.batches_at(offset, nbytes, below)
         if found.chunks:
             first, size = read_header(found.chunks[0]), found.size
             self._offset_bytes = -(-size // max(1, found.end - first.base_offset))

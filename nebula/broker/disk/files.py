@@ -13,7 +13,15 @@ from contextlib import contextmanager, suppress
 from typing import NamedTuple, ParamSpec, TypeVar
 
 from nebula.broker.disk.descriptors import KEPT_BACK, Descriptors, derived
-from nebula.broker.disk.system import SYNCFS_FROM_FILES, SYSTEM, FileCalls, FileSystemSync, SyncFileSystem, System
+from nebula.broker.disk.system import (
+    MAX_PARALLEL_SYNCS,
+    SYNCFS_FROM_FILES,
+    SYSTEM,
+    FileCalls,
+    FileSystemSync,
+    SyncFileSystem,
+    System,
+)
 from nebula.model import Buffer, StartRefused
 from nebula.storage.disk import NONE_LEFT, PARKED, is_full
 from nebula.storage.layout import NodeLayout
@@ -208,10 +216,9 @@ class RealDisk:
         self.descriptors = descriptors if descriptors is not None else Descriptors(derived(system.allowed()), system)
         self._home = self.system.get_ident()
         """The reactor's thread: only there may a log's file lose its descriptor."""
-        self._together = -1
-        """The thread whose files are made durable together, if any."""
-        self._owes_sync = False
-        """Whether that thread has deferred a sync."""
+        self._deferred_syncs: dict[int, dict[str | None, None]] = {}
+        """For each thread whose files are made durable together: the paths whose syncs it has deferred.
+        A directory's ends with a slash, and None stands for files that are known only by their descriptors."""
 
     def _open(self, path: str, flags: int, mode: int = 0o640) -> int:
         """A descriptor for a moment."""
@@ -241,9 +248,11 @@ class RealDisk:
     def together(self, path: str) -> Iterator[None]:
         """Many new files on the file system of `path`, made durable by one sync of it at the end, if anything is to be.
 
-        Where no such sync is to be trusted, each is made durable by itself, at once.
+        Where no such sync is to be trusted, each is made durable by itself, at once. Another thread than the reactor's
+        syncs a few files by themselves at the end: a sync of the file system would flush all logs, and delay them.
         """
-        if self._together == self.system.get_ident():
+        thread = self.system.get_ident()
+        if thread in self._deferred_syncs:
             yield  # the outer one does it
             return
         fd = self._open(path, os.O_RDONLY | os.O_DIRECTORY)  # before the writes whose errors it must report
@@ -252,22 +261,32 @@ class RealDisk:
             if whole is None:
                 yield
                 return
-            self._together, self._owes_sync = self.system.get_ident(), False
+            self._deferred_syncs[thread] = {}
             try:
                 yield
             finally:
-                self._together = -1
-                if self._owes_sync:
+                deferred = self._deferred_syncs.pop(thread)
+                if thread != self._home and None not in deferred and len(deferred) <= MAX_PARALLEL_SYNCS:
+                    self.system.sync_in_parallel(self._sync_path, list(filter(None, deferred)))
+                elif deferred:
                     whole(fd)
         finally:
             self.system.files.close(fd)
 
-    def put_off_sync(self) -> bool:
+    def put_off_sync(self, path: str | None = None) -> bool:
         """Whether this thread may defer a sync, because all its work is made durable together at the end."""
-        if self._together != self.system.get_ident():
-            return False
-        self._owes_sync = True
-        return True
+        deferred = self._deferred_syncs.get(self.system.get_ident())
+        if deferred is not None:
+            deferred[path] = None
+        return deferred is not None
+
+    def _sync_path(self, path: str) -> None:
+        """Sync a file, or a directory if `path` ends with a slash."""
+        fd = self._open(path, os.O_RDONLY | os.O_DIRECTORY if path.endswith("/") else os.O_RDWR)
+        try:
+            self.system.files.fsync(fd)
+        finally:
+            self.system.files.close(fd)
 
     def open(self, path: str, create: bool = False, kept: bool = False) -> RealFile:
         """Open for reading and writing; FileNotFoundError unless it exists or `create`."""
@@ -331,13 +350,8 @@ class RealDisk:
 
     def sync_dir(self, path: str) -> None:
         """Make the names in a directory durable."""
-        if self.put_off_sync():
-            return
-        fd = self._open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            self.system.files.fsync(fd)
-        finally:
-            self.system.files.close(fd)
+        if not self.put_off_sync(directory := os.path.join(path, "")):
+            self._sync_path(directory)
 
     def sync_files(self, paths: Sequence[str]) -> None:
         """See `nebula.storage.disk.Disk`. Only one descriptor is open at a time."""
@@ -406,7 +420,7 @@ class RealDisk:
         file = RealFile(temporary, fd, self)
         try:
             file.pwritev([data], 0)
-            if not self.put_off_sync():
+            if not self.put_off_sync(path):
                 self.system.files.fsync(fd)
         except OSError as error:
             if is_full(error):  # the part that was written would use up the space that is reserved for ballots

@@ -52,7 +52,6 @@ from nebula.broker.kafka.partition_servers import FollowerReads, PartitionServer
 from nebula.broker.kafka.pattern_topics import PatternTopics
 from nebula.broker.kafka.publish import DeadLetters, InProcessPublisher
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.read_ahead import ReadAhead
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.kafka.server import NodeServer, client_limits
 from nebula.broker.kafka.share_sessions import MemberKey, ShareSessions
@@ -61,6 +60,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.fast_path import FastPath
+from nebula.broker.replicas.read_ahead import ReadAhead
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust

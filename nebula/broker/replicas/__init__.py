@@ -15,7 +15,7 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
   heartbeats. `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them.
   `rounds`: visits all replicas, a few at a time.
 - `repair`: repairs corrupt replicas. `catch_up`: paces the reads for followers that are behind.
-  `samples`: figures for metrics.
+  `read_ahead`: loads old records into the page cache. `samples`: figures for metrics.
 - `host`: assembles the package for the node, the simulator and the tests.
   `environment`: their dependencies, real or simulated.
 - `calls`: the calls between nodes that this package serves.

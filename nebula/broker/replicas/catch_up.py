@@ -11,7 +11,8 @@ from itertools import islice
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once
-from nebula.model import Voter
+from nebula.broker.replicas.read_ahead import ColdReads
+from nebula.model import Position, Voter
 
 SLICE_BYTES, PAUSE_S = 1 << 20, 0.002
 """The bytes after which the reactor does other work, and for how long."""
@@ -24,7 +25,7 @@ RESUMED_PER_PAUSE = 8
 
 
 class CatchUpPacer:
-    """Implements Raft's `ReadBudget` for all replicas of a node."""
+    """The budget of all replicas of a node."""
 
     def __init__(self, clock: Clock, queued_bytes: Callable[[Voter], int]) -> None:
         self._clock = clock
@@ -68,3 +69,19 @@ class CatchUpPacer:
                 del self._waiting[follower]
         if self._waiting:
             self._pause()
+
+
+class CatchUpReads:
+    """Implements Raft's `ReadBudget` for one replica: within the node's budget, and only from the page cache."""
+
+    __slots__ = ("_cold_reads", "pacer")
+
+    def __init__(self, pacer: CatchUpPacer, cold_reads: ColdReads) -> None:
+        self.pacer = pacer
+        self._cold_reads = cold_reads
+
+    def allows(self, follower: Voter, position: Position, max_bytes: int) -> bool:
+        return self.pacer.allows(follower) and not self._cold_reads.must_wait(position.offset, max_bytes)
+
+    def spend(self, nbytes: int) -> None:
+        self.pacer.spend(nbytes)

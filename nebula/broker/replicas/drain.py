@@ -116,6 +116,7 @@ class Drain:
         self.send = environment.peers.send
         self.space = environment.space
         self.catch_up = environment.catch_up
+        self.read_ahead = environment.read_ahead
         self.level = environment.level
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}

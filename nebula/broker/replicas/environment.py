@@ -10,6 +10,7 @@ from typing import Any, NotRequired, Protocol, TypedDict
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.disk.space import DiskSpace, Unlimited
 from nebula.broker.replicas.catch_up import CatchUpPacer
+from nebula.broker.replicas.read_ahead import ReadAhead
 from nebula.levels import FinalizedLevel
 from nebula.model import GroupID, NodeName, Position, Voter
 from nebula.records.entries import StartRecord
@@ -123,6 +124,8 @@ class ReplicaEnvironment:
     level: FinalizedLevel = field(default_factory=FinalizedLevel)
     """The finalized cluster level: the formats that all nodes can read."""
     catch_up: CatchUpPacer | None = None
+    read_ahead: ReadAhead | None = None
+    """Loads old records for queues and followers. Without it the reactor reads them from the disk."""
     verify: bool = False
     """Read every byte of a log at a start, instead of believing its checkpoint."""
 

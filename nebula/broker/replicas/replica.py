@@ -20,9 +20,11 @@ from nebula.broker.replicas.appends import (
     LogStartAgreement,
     StrictWaiters,
 )
+from nebula.broker.replicas.catch_up import CatchUpReads
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
+from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
@@ -137,6 +139,9 @@ class Replica(ReplicaState):
         From then on Raft alone decides about elections."""
         self.corruption = CorruptionReports(name, log, self._stop)
         self.read_failed = self.corruption.found
+        self.cold_reads = ColdReads(log, drain.read_ahead, self._records_loaded)
+        pacer = drain.catch_up if tp is not None else None
+        self._catch_up = CatchUpReads(pacer, self.cold_reads) if pacer is not None else None
         self.caching = False
         """Whether the topic has write.caching, so that a batch counts as persisted once it is in a
         majority's page caches."""
@@ -490,10 +495,9 @@ class Replica(ReplicaState):
         # A batch counts in the producer state as soon as the leader accepts it. A leader that is deposed in the same
         # reactor turn may drop it unwritten, and then no truncation of the log signals the loss.
         lost = raft.lead is None and not raft.tail.contains(self.producers.end)
-        pacer = drain.catch_up if self.tp is not None else None
-        ready = raft.ready(write=not drain.shut(self), budget=pacer)
-        if pacer is not None:
-            pacer.retry_if_refused(self._resume_catch_up)
+        ready = raft.ready(write=not (drain.shut(self) or self._log.is_truncating), budget=self._catch_up)
+        if self._catch_up is not None:
+            self._catch_up.pacer.retry_if_refused(self._resume_catch_up)
         for to, message in ready.messages:
             drain.send(to, self.group, message)
         if ready.ballot is not None:
@@ -503,10 +507,12 @@ class Replica(ReplicaState):
         if ready.lost is not None:
             self.corruption.lost(*ready.lost)
         if ready.truncate is not None:
-            drain.retry_if_disk_full(self.log.truncate, ready.truncate)
+            drain.retry_if_disk_full(self.log.truncate_soon, ready.truncate, self._truncated)
         if ready.truncate is not None or lost:
             self.producers.rebuild()
-        if ready.entries:
+        if ready.entries and self._log.is_truncating:
+            raft.not_written(ready.entries)
+        elif ready.entries:
             self.write(ready.entries, drain)
         if self.log.former_end_unknown and not raft.former_end_unknown:
             self.log.bound_quarantine(raft.quarantine or START)
@@ -518,6 +524,16 @@ class Replica(ReplicaState):
 
     def _resume_catch_up(self) -> None:
         if self.leads:
+            self.recheck()
+
+    def _records_loaded(self) -> None:
+        if not self.stopped:
+            self._resume_catch_up()
+            self.wake_readers()
+
+    def _truncated(self) -> None:
+        if not self.stopped:
+            self._drain.retry_if_disk_full(self.log.finish_truncation)
             self.recheck()
 
     def write(self, entries: list[Entry], drain: Drain) -> None:
@@ -638,7 +654,7 @@ class Replica(ReplicaState):
 
     def free_memory(self) -> None:
         """Allow the memory of a closed replica to be freed with its last reference."""
-        weaken_owner_references(self, self.members, self.appends, self.corruption)
+        weaken_owner_references(self, self.members, self.appends, self.corruption, self.cold_reads)
         weaken_owner_references(self.raft, self.raft.following, self.raft.lead, self.raft.elector)
         weaken_owner_references(self.log, self.log.chain)
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
+from typing import NamedTuple
 
 from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.replicas.environment import ReplicaEnvironment
@@ -14,9 +15,9 @@ from nebula.broker.replicas.replica import Replica
 from nebula.model import START, DecodeError, GroupID, Position, TopicPartition, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, NebulaLog, SyncMarks
-from nebula.storage.background import BackgroundJob, ErrorCallback, FinishedJob
-from nebula.storage.creation import is_half_made, log_exists, remove_log
-from nebula.storage.disk import Disk
+from nebula.storage.background import BackgroundJob, ErrorCallback, FinishedJob, Work
+from nebula.storage.creation import create_empty_log, is_half_made, log_exists, remove_log
+from nebula.storage.disk import Disk, is_full
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
@@ -120,6 +121,15 @@ def _remove_logs(disk: Disk, paths: Iterable[str]) -> None:
         remove_log(disk, path)
 
 
+class NewLog(NamedTuple):
+    """The log of a replica that has no files here."""
+
+    group: GroupID
+    name: str
+    voters: tuple[Voter, ...]
+    """The group's first members."""
+
+
 class IncompleteLog(Exception):
     """A directory that is no log: half of a creation, which will be done again, or of a deletion."""
 
@@ -134,6 +144,8 @@ class ReplicaFiles:
         self._layout = NodeLayout(environment.directory)
         self._disk.rmtree(self._layout.spares)
         self._marks = SyncMarks(environment.disk, self._layout.marks)
+        self._created: dict[GroupID, bool] = {}
+        """The logs that `create_soon` has worked on and nobody has opened, and whether each is known to be durable."""
 
     def exist(self, group: GroupID, name: str) -> bool:
         """Whether this node has a log of `group`, complete or not."""
@@ -156,18 +168,23 @@ class ReplicaFiles:
         :raises IncompleteLog: there is none, and no `voters` were given.
         """
         path = self._layout.log(group, name)
+        is_durable = self._created.pop(group, None)
         if log_exists(self._disk, path):
+            is_new = bool(is_durable) and self._had(group) is None
+            if is_durable is not None:
+                self._marks.of(group).clear()
             try:
-                return self._open(path, group, segment_bytes)
+                return self._open(path, group, segment_bytes, is_new)
             except DecodeError:
                 if not is_half_made(self._disk, path, self._marks.read(group)):
                     raise
         if voters is None:
             raise IncompleteLog(path)
-        self._create(path, group, name, voters)
+        retry_if_disk_full(self._environment.space, self._prepare_creation(NewLog(group, name, voters)))
+        self._marks.of(group).clear()
         return self._open(path, group, segment_bytes)
 
-    def _open(self, path: str, group: GroupID, segment_bytes: int) -> NebulaLog:
+    def _open(self, path: str, group: GroupID, segment_bytes: int, is_new: bool = False) -> NebulaLog:
         environment = self._environment
         return retry_if_disk_full(
             environment.space,
@@ -180,25 +197,59 @@ class ReplicaFiles:
                 mark=self._marks.of(group),
                 level=environment.level,
                 journal=self._journal.of(group),
+                is_new=is_new,
             ),
         )
 
-    def _create(self, path: str, group: GroupID, name: str, voters: tuple[Voter, ...]) -> None:
-        """Create an empty log.
+    def _had(self, group: GroupID) -> Position | None:
+        """How far an earlier log of the group had come here; None if it had no records."""
+        known = self._marks.read(group)
+        return known[1] if known is not None and known[1] > START else None
+
+    def _prepare_creation(self, new: NewLog) -> Work:
+        """Return the work for any thread that creates an empty log. The group's mark must be cleared after it.
 
         A replica that was moved away and comes back has forgotten what it acknowledged. It may not vote until it has
         caught up: a candidate with an outdated list of members would still count its vote.
         """
-        self._disk.makedirs(self._layout.partitions)
-        known = self._marks.read(group)
-        had = known[1] if known is not None and known[1] > START else None
-        if is_cut(path):  # before the start file, which makes a log of the directory
-            self._disk.makedirs(path)
-            retry_if_disk_full(self._environment.space, self._disk.replace_file, name_file(path), name.encode())
-        generation = self._journal.next_generation(group)
-        start = StartRecord(START, (), voters, (), b"", b"")
-        retry_if_disk_full(self._environment.space, NebulaLog.create, self._disk, path, start, had, generation)
-        self._marks.of(group).clear()
+        disk, path = self._disk, self._layout.log(new.group, new.name)
+        had, generation = self._had(new.group), self._journal.next_generation(new.group)
+
+        def create() -> None:
+            if is_cut(path):  # before the start file, which makes a log of the directory
+                disk.makedirs(path)
+                disk.replace_file(name_file(path), new.name.encode())
+            create_empty_log(disk, path, StartRecord(START, (), new.voters, (), b"", b""), had, generation)
+
+        return create
+
+    def is_absent(self, group: GroupID, name: str) -> bool:
+        """Whether this node has no file of `group`, and `create_soon` has not tried to make its log."""
+        return group not in self._created and not self._disk.exists(self._layout.log(group, name))
+
+    def create_soon(self, logs: Sequence[NewLog], done: Callable[[], None]) -> None:
+        """Create absent logs in the background, so that `open` need not wait for the disk. Then call `done`.
+
+        If a log cannot be created, `open` tries again, and reports the error.
+        """
+        disk, partitions = self._disk, self._layout.partitions
+        creations, made = {new.group: self._prepare_creation(new) for new in logs}, set[GroupID]()
+
+        def work() -> None:
+            disk.makedirs(partitions)
+            with disk.together(partitions):
+                for group, create in creations.items():
+                    with suppress(OSError):
+                        create()
+                        made.add(group)
+
+        def over(error: BaseException | None) -> None:
+            if error is not None and not is_full(error):
+                raise error
+            self._created |= {group: error is None and group in made for group in creations}
+            done()
+
+        self._environment.background.submit(work, over)
 
     def remove(self, groups: Collection[GroupID]) -> None:
         """Delete all files of these groups, also what a crash left of an earlier deletion."""
@@ -206,6 +257,8 @@ class ReplicaFiles:
 
     def remove_soon(self, groups: Collection[GroupID], done: ErrorCallback) -> BackgroundJob:
         """Like `remove`, in the background."""
+        for group in groups:
+            self._created.pop(group, None)
         paths = self._layout.logs(self._disk, groups)
         return self._environment.background.submit(partial(_remove_logs, self._disk, paths), done)
 

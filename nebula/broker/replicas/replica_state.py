@@ -71,7 +71,7 @@ class ReplicaState:
         self.stopped = False
         """The replica is broken, deleted, or closed with its node, and takes part in nothing any more."""
         self.short = False
-        """Entries wait in memory for disk space."""
+        """Entries wait in memory for disk space, or for the end of a truncation."""
         self.tier: Tier | None = None
         """Set while this replica leads a partition with tiered storage."""
         self.local_goal: Offset = 0

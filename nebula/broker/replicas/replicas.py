@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -22,7 +22,7 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, ReplicaFiles
+from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, NewLog, ReplicaFiles
 from nebula.broker.replicas.rounds import Rounds
 from nebula.levels import STEADY_GROUPS
 from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
@@ -139,7 +139,7 @@ class Replicas(ReplicaListener):
 
     @contextmanager
     def together(self) -> Iterator[None]:
-        """New replicas that are opened within become durable together, at the end. No message may leave before.
+        """Replicas that are opened within become durable together, at the end. No message may leave before.
 
         If the disk fails, the node ends, and nothing that was opened within is carried out.
         """
@@ -275,6 +275,15 @@ class Replicas(ReplicaListener):
                 name=name,
             )
         self.without_room.add(group)
+
+    def can_create_soon(self, group: GroupID, name: str) -> bool:
+        """Whether `open` would create the replica's log, and `create_soon` can do that before."""
+        is_busy = group in self._removal or (self._repairs is not None and group in self._repairs)
+        return not (group in self.groups or is_busy or self._drain.space.full) and self._files.is_absent(group, name)
+
+    def create_soon(self, logs: Sequence[NewLog], done: Callable[[], None]) -> None:
+        """Create logs in the background, and call `done` when they may be opened. None may be opened before."""
+        self._files.create_soon(logs, lambda: self._drain.afterwards(done))
 
     def on_disk(self, group: GroupID, name: str) -> bool:
         """Whether this node has a log of `group`, open or not."""
@@ -633,6 +642,7 @@ class Replicas(ReplicaListener):
         self._closed[replica.group] = Damage(replica.name, "closed", str(error))
         if isinstance(error, CorruptLog):
             self._drain.retry_if_disk_full(replica.log.note_corruption)  # only now is its end final
+        self._drain.retry_if_disk_full(replica.log.finish_truncation)
         self._drain.retry_if_disk_full(replica.log.chain.fence)  # a repair may cut the log
         replica.close()
         if repairs is not None:

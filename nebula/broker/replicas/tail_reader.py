@@ -41,7 +41,7 @@ class TailReader:
         The first may exceed `max_bytes`.
 
         There are none if an offset has no record, as after compaction, if a batch has one of the attributes `refused`,
-        or if the log cannot be read.
+        or if the log cannot be read, or not from the page cache.
         """
         batches: list[Buffer] = []
         end, goal = first, min(first + count, below)
@@ -70,6 +70,8 @@ class TailReader:
         try:
             found = self._replica.continue_read(offset, nbytes)
             if found is None:
+                if self._replica.cold_reads.must_wait(offset, nbytes):
+                    return False
                 chunks, end, _aborted = self._replica.batches_at(offset, nbytes, below)
                 if len(chunks) != 1:
                     return False

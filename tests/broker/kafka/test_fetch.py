@@ -51,7 +51,7 @@ class FakePartition:
         self.watch = self.watchers.append
         self.unwatch = self.watchers.remove
         self.log = SimpleNamespace(
-            epoch_end=lambda term: (term, self.high), chain=SimpleNamespace(sealed_range=lambda *_: None)
+            epoch_end=lambda term: (term, self.high), chain=SimpleNamespace(old_range=lambda *_: None)
         )
         self.fetched = Traffic()
         self.producers = SimpleNamespace(last_stable=lambda high: high)

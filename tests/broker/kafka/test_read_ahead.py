@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealFile
-from nebula.broker.kafka.read_ahead import TIMEOUT_S
+from nebula.broker.replicas.read_ahead import TIMEOUT_S
 from nebula.records.batch import read_header
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 
@@ -30,7 +30,7 @@ class ReadAheadTests(SynchronousTestCase):
         self.jobs, self.reads, pread = [], [], RealFile.pread
         self.patch(node.broker._read_ahead._jobs, "run", lambda *job: self.jobs.append(job))
         self.patch(RealFile, "is_cached", lambda _file, _at: False)
-        node.replica.log.chain.sealed_range(0, 1)  # loads the index
+        node.replica.log.chain.old_range(0, 1)  # loads the index
         self.patch(RealFile, "pread", lambda file, *span: self.reads.append(span) or pread(file, *span))
 
     def fetch(self, offset: int):

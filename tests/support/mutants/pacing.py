@@ -13,7 +13,7 @@ from tests.support.mutants.mutation import Mutant
 # fmt: off
 PACING = (
     Mutant("pacing: a follower that is behind gets all windows at once",
-           Leader._feed, "not paced_by.allows(voter)", "False",
+           Leader._feed, "not paced_by.allows(voter, progress.next, limit)", "False",
            (Test("broker.replicas.test_catch_up.ClusterTests"),)),
     Mutant("pacing: records are read for a connection that is full",
            CatchUpPacer.allows, " and self._queued_bytes(follower) < MAX_QUEUED_BYTES", "",

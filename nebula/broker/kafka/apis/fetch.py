@@ -15,10 +15,10 @@ from nebula.broker.kafka.fetch_sessions import FetchedPartition, FetchedTopic, S
 from nebula.broker.kafka.long_poll import LongPoll
 from nebula.broker.kafka.partition_servers import NOBODY, FollowerReads, PartitionServers, confirm_leadership, epoch_end
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.read_ahead import ReadAhead
 from nebula.broker.kafka.refusals import CallRefused, code_of, known_code
 from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
+from nebula.broker.replicas.read_ahead import ReadAhead, find_cold_range
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
@@ -210,7 +210,8 @@ class FetchAttempts:
         limit = min(left, part["partition_max_bytes"])
         if replica is None or replica.stopped or limit <= 0:
             return None
-        return self._api.read_ahead.load(replica, part["fetch_offset"], limit)
+        cold = find_cold_range(replica.log, part["fetch_offset"], limit)
+        return self._api.read_ahead.load(cold) if cold is not None else None
 
     def _resolve(self, fetched: FetchedTopic) -> tuple[Topic | None, bool]:
         """Return the cluster's topic, and whether the client may not read it."""
