@@ -366,7 +366,10 @@ class CheckpointTests(JournalTestCase):
         for _ in range(3):
             node.write(1)
         node.journal.checkpoint()
+        background.queue.clear()  # the checkpoint does not end
         node.write(1, term=2, keep=2, size=LARGE)
+        background.run()
+        node.run()
         self.assert_survives(node)
 
     def test_a_failed_round_frees_no_frames(self):

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable
 
-from nebula.broker.process.clock import Clock
+from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.services.service import NodeService
+
+TURN_S, PAUSE_S = 0.001, 0.002
+"""Seconds after which the remaining services wait for a later reactor turn, and the pause until then."""
 
 
 class HousekeepingService(NodeService):
@@ -15,7 +19,9 @@ class HousekeepingService(NodeService):
     def __init__(
         self, clock: Clock, services: Callable[[], Iterable[NodeService]], interval_s: Callable[[], float]
     ) -> None:
-        self._services = services
+        self._clock, self._services = clock, services
+        self._due: deque[NodeService] = deque()
+        self._pause: Timer | None = None
         self._timer = Repeated(clock, self._tick_services, interval_s)
         self.tick_within = self._timer.call_within
 
@@ -24,12 +30,28 @@ class HousekeepingService(NodeService):
         self._timer.start()
 
     def _tick_services(self, _late: float) -> None:
-        for service in self._services():
-            service.tick()
+        if self._pause is None:
+            self._due = deque(self._services())
+            self._tick_some()
+
+    def _tick_some(self) -> None:
+        self._pause, began = None, self._clock.seconds()
+        while self._due:
+            if self._clock.seconds() - began > TURN_S:
+                self._pause = self._clock.callLater(PAUSE_S, self._tick_some)
+                return
+            self._due.popleft().tick()
+
+    def _stop_timers(self) -> None:
+        self._timer.stop()
+        self._due.clear()
+        if self._pause is not None:
+            self._pause.cancel()
+            self._pause = None
 
     def disk_failed(self) -> None:
-        self._timer.stop()  # the controller's replica may be gone already
+        self._stop_timers()  # the controller's replica may be gone already
 
     def stopService(self) -> None:
         super().stopService()
-        self._timer.stop()
+        self._stop_timers()

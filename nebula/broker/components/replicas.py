@@ -20,6 +20,7 @@ from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.broker.replicas.environment import ReplicaEnvironment
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.host import TICK, ReplicaHost
+from nebula.broker.replicas.read_ahead import ReadAhead
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.samples import ReplicaSamples
@@ -55,6 +56,7 @@ class ReplicaService(NodeService):
         self._repair_thread = env.new_thread()
         repair_disk = RealDisk(Descriptors(0, env.system), env.system)
         self.repairs = Repairs(self._repair_thread, repair_disk, reactor.callLater, reopen)
+        self._read_thread = env.new_thread()
         environment = ReplicaEnvironment(
             disk=data.disk,
             directory=data.path,
@@ -69,6 +71,7 @@ class ReplicaService(NodeService):
             rng=env.system.rng,
             stirred=partial(self._timer.call_within, TICK),
             catch_up=CatchUpPacer(reactor, peers.queued_bytes),
+            read_ahead=ReadAhead(self._read_thread, env.clock),
         )
         times = RaftSettings(election_timeout=settings.election_timeout, heartbeat=settings.heartbeat)
         self.host = host = ReplicaHost(me, environment, times, on_disk_error, on_replica_error, self.repairs)
@@ -103,6 +106,7 @@ class ReplicaService(NodeService):
         self.host.drain.stop()
         self.repairs.stop()
         self._repair_thread.stop()
+        self._read_thread.stop()
 
     def close_logs(self, *, checkpoint: bool) -> None:
         """Complete all syncs. With `checkpoint`, which requires a healthy disk, record that the logs are complete."""

@@ -74,7 +74,7 @@ class ReportService(NodeService):
         addresses = list(map(text_of, listeners.client_addresses or ()))
         facts = constant_facts(env.settings, addresses, replication.fast_path_status)
         self.group_reports = GroupReports(broker.groups, monitoring.lag, env.clock.wall_ms)
-        traffic = TrafficHistory(replicas, acks)
+        traffic = TrafficHistory(replicas, acks, env.clock)
         self.reporter = NodeReporter(
             replicas, env.reactor, broker.turns, events, facts, gauges.read, self.group_reports.rows, traffic
         )

@@ -40,7 +40,7 @@ class UpkeepService(NodeService):
 
     def tick(self) -> None:
         if self._view.caught_up:
-            self._replicas.checkpoint()
+            self._replicas.checkpoint(spread=True)
         self.upkeep.tick(self._view.caught_up)
 
     def stopService(self) -> None:

@@ -158,18 +158,17 @@ class AssignedReplicas:
     def _open_some(self) -> None:
         """Open the next replicas. The queue waits while the background creates the logs of new ones."""
         opened, began = [], self._clock()
-        were_new = False
-        while self._to_open and self._new_log(self._to_open[0]) is None:
+        were_new = is_late = False
+        while self._to_open and not is_late and self._new_log(self._to_open[0]) is None:
             group = self._to_open.popleft()
             opened.append(self._open(group))
             if group in self._created:
                 were_new = True
                 self._finish_creation(group)
-            if self._later is not None and self._clock() - began > TURN_S:
-                break
+            is_late = self._later is not None and self._clock() - began > TURN_S
         for replica, preferred in filter(None, opened):
             self._opened(replica, preferred)
-        if self._to_open and opened and self._later is not None:
+        if self._to_open and (is_late or were_new) and self._later is not None:
             self._later(self._open_some, were_new and not self._created)
         elif self._to_open:
             self._create_some()

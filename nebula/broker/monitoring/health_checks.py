@@ -29,8 +29,8 @@ from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_
 from nebula.broker.monitoring.clocks import MAX_SKEW_S, ClusterClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
-from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.services.problems import HealthProblem, ProblemKind, health_problem
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, format_count, format_duration
@@ -146,8 +146,9 @@ class HealthChecks:
     async def note_open(self) -> None:
         """Go through the partitions for transactions that are open."""
         now_ms, found = self._clock.wall_ms(), list[HeldPartition]()
-        async for tp, replica in Pace(Turns(self._clock)).through(self._replicas.by_name.items(), 4):
-            found += [HeldPartition(tp, *each) for each in replica.producers.state.transactions.open.items()]
+        async for replica in visit_slowly(self._replicas.by_name.values(), self._clock):
+            if (tp := replica.tp) is not None:
+                found += [HeldPartition(tp, *each) for each in replica.producers.state.transactions.open.items()]
         self._open = {each: self._open.get(each, now_ms) for each in found}
 
     def held(self) -> list[tuple[HeldPartition, float]]:

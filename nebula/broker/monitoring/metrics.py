@@ -16,8 +16,8 @@ from prometheus_client.registry import Collector
 
 from nebula.broker.monitoring.types import Labels, NodeSource
 
-SLICE = 2000
-"""Samples collected per reactor turn, which takes a few milliseconds."""
+SLICE = 100
+"""Samples collected per reactor turn: those of fifteen replicas, which take two milliseconds if all have traffic."""
 
 
 class MetricInfo(NamedTuple):

@@ -18,6 +18,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import visit_cost_us
 from nebula.model import GroupID, Offset, Term
 
 FRESH_S = 0.5
@@ -134,6 +135,7 @@ class NodeReporter:
             replica = replicas.get(group)
             if replica is None:
                 continue
+            pace.spend(visit_cost_us(replica, 0))
             if replica.dormant:
                 lag = sum(replica.members.lags().values())  # a follower's acknowledgement wakes no steady group
                 asleep[group] = now = (

@@ -11,10 +11,13 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
+from twisted.internet.defer import Deferred
+
 from nebula.broker.monitoring.types import TrafficSeries
+from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
-from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import visit_slowly
 from nebula.cluster.topics import INTERNAL
 
 STEP_S = 10
@@ -32,25 +35,28 @@ class TrafficSample(NamedTuple):
 
 
 class TrafficHistory:
-    def __init__(self, replicas: Replicas, acks: Histogram, wall_s: Callable[[], float] = time.time) -> None:
+    def __init__(
+        self, replicas: Replicas, acks: Histogram, clock: Clock, wall_s: Callable[[], float] = time.time
+    ) -> None:
         """:param acks: how long publishes took."""
         self._replicas = replicas
         self._acks = acks
+        self._clock = clock
         self._wall_s = wall_s
         self.beats: deque[TrafficSample] = deque(maxlen=KEPT)
         self._before = wall_s(), 0, 0, list(acks.counts)
 
     def beat(self) -> None:
         """Note what was done since the last call."""
-        sums, now = [0, 0], self._wall_s()
+        Deferred.fromCoroutine(self._count(self._wall_s()))
 
-        def count(lot: list[Replica]) -> None:
-            for replica in lot:
-                if replica.tp is not None and replica.tp.topic not in INTERNAL:
-                    sums[0] += replica.produced.records
-                    sums[1] += replica.fetched.records
-
-        self._replicas.visit(count, lambda: self._note(now, sums[0], sums[1], list(self._acks.counts)))
+    async def _count(self, now: float) -> None:
+        published = read = 0
+        async for replica in visit_slowly(self._replicas.by_name.values(), self._clock):
+            if replica.tp is not None and replica.tp.topic not in INTERNAL:
+                published += replica.produced.records
+                read += replica.fetched.records
+        self._note(now, published, read, list(self._acks.counts))
 
     def _note(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:
         was, published, read, acks = self._before

@@ -17,7 +17,7 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any, NamedTuple, Protocol
 
 from twisted.logger import Logger
@@ -52,11 +52,13 @@ from nebula.storage.segment import LastBatch
 ONLY_SUBMISSIONS = BatchLimits(0, 0, 0, False)
 """The limits of a leader whose batches Python has to check:
 an internal topic, or one with configs that C does not know."""
-MAX_ATTACHED_AT_ONCE = 256
+MAX_ATTACHED_AT_ONCE = 64
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
 REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
 """Stale replicas that nobody uses are refreshed too: in each interval while they are few,
 and otherwise at the maximum age. That keeps their sync marks, checkpoints and activity current."""
+MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 8, 0.002
+"""If more are due together, the others follow after a pause."""
 
 
 class PeerConnections(Protocol):
@@ -131,6 +133,7 @@ class AttachedReplicas:
         """Attached leaders whose pending entries go to the next wait."""
         self.markers = RequestedMarkers()
         self._next_refresh = 0.0
+        self._has_due_refreshes = False
         self.submissions = 0
         self.attachments = 0
         self.refreshes = 0
@@ -229,8 +232,8 @@ class AttachedReplicas:
 
     @property
     def has_backlog(self) -> bool:
-        """Return whether replicas are still waiting to be attached."""
-        return bool(self._detached)
+        """Return whether replicas are still waiting to be attached or refreshed."""
+        return bool(self._detached or (self._has_due_refreshes and self._stale))
 
     def attach_detached(self, now: float) -> None:
         """Attach what can be attached."""
@@ -435,7 +438,11 @@ class AttachedReplicas:
     def _refresh_oldest(self, now: float) -> None:
         self._next_refresh = now + REFRESH_INTERVAL_S
         latest = now if len(self._stale) <= FEW_STALE else now - MAX_STALE_S
-        for replica, _since in list(takewhile(lambda row: row[1] <= latest, self._stale.items())):
+        due = list(islice(takewhile(lambda row: row[1] <= latest, self._stale.items()), MAX_REFRESHED_AT_ONCE + 1))
+        self._has_due_refreshes = len(due) > MAX_REFRESHED_AT_ONCE
+        if self._has_due_refreshes:
+            self._next_refresh = now + REFRESH_PAUSE_S
+        for replica, _since in due[:MAX_REFRESHED_AT_ONCE]:
             replica.refresh()
 
     def track_unreported(self) -> None:

@@ -17,7 +17,7 @@ from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, NebulaLog, SyncMarks
 from nebula.storage.background import BackgroundJob, ErrorCallback, FinishedJob, Work
 from nebula.storage.creation import create_empty_log, is_half_made, log_exists, remove_log
-from nebula.storage.disk import Disk, is_full
+from nebula.storage.disk import is_full
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
@@ -114,11 +114,6 @@ class FileRemoval:
             self._files.remove([group])
             del self._waiting[group]
             self._forget()
-
-
-def _remove_logs(disk: Disk, paths: Iterable[str]) -> None:
-    for path in paths:
-        remove_log(disk, path)
 
 
 class NewLog(NamedTuple):
@@ -227,8 +222,9 @@ class ReplicaFiles:
         """Whether this node has no file of `group`, and `create_soon` has not tried to make its log."""
         return group not in self._created and not self._disk.exists(self._layout.log(group, name))
 
-    def create_soon(self, logs: Sequence[NewLog], done: Callable[[], None]) -> None:
-        """Create absent logs in the background, so that `open` need not wait for the disk. Then call `done`.
+    def create_soon(self, logs: Sequence[NewLog], done: ErrorCallback) -> None:
+        """Create absent logs in the background, so that `open` need not wait for the disk. Then call `done`,
+        with an error if their sync has failed.
 
         If a log cannot be created, `open` tries again, and reports the error.
         """
@@ -244,23 +240,21 @@ class ReplicaFiles:
                         made.add(group)
 
         def over(error: BaseException | None) -> None:
-            if error is not None and not is_full(error):
-                raise error
             self._created |= {group: error is None and group in made for group in creations}
-            done()
+            done(None if error is None or is_full(error) else error)
 
         self._environment.background.submit(work, over)
 
     def remove(self, groups: Collection[GroupID]) -> None:
         """Delete all files of these groups, also what a crash left of an earlier deletion."""
-        _remove_logs(self._disk, self._layout.logs(self._disk, groups))
+        for path in self._layout.logs(self._disk, groups):
+            remove_log(self._disk, path)
 
     def remove_soon(self, groups: Collection[GroupID], done: ErrorCallback) -> BackgroundJob:
-        """Like `remove`, in the background."""
+        """Like `remove`, in the background, and so after the creations that were begun before."""
         for group in groups:
             self._created.pop(group, None)
-        paths = self._layout.logs(self._disk, groups)
-        return self._environment.background.submit(partial(_remove_logs, self._disk, paths), done)
+        return self._environment.background.submit(partial(self.remove, groups), done)
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
         """The path of a corrupt replica's log, and its mark (see `storage.durability`)."""

@@ -118,11 +118,11 @@ class ReplicaState:
         if self._raft.lead is not None:
             self.refresh()
 
-    @property
-    def known_behind_checkpoint(self) -> int:
-        """The log's `behind_checkpoint` without a refresh, for rounds over all replicas.
-        It lags by at most a few seconds."""
-        return self._log.behind_checkpoint
+    def is_save_due(self, at_least: int) -> bool:
+        """Whether `at_least` bytes came since the log's last checkpoint, and as many as the producers' state has.
+        This needs no refresh, for rounds over all replicas, and lags by at most a few seconds."""
+        behind = self._log.behind_checkpoint
+        return behind >= at_least and (not at_least or behind >= self._producers.saved_bytes)
 
     def track_active_segment(self) -> None:
         """Have the journal's next checkpoint sync the active segment.

@@ -115,6 +115,7 @@ class Replicas(ReplicaListener):
         """The partitions that are led here."""
         self._to_save = Rounds(self.groups)
         """Rotates checkpoints among the replicas, so that a few busy ones cannot starve the rest."""
+        self._due_saves: deque[tuple[Replica, int]] = deque()
         self._closed: dict[GroupID, Damage] = {}
         """Replicas that could not be opened or were stopped, with the reason that was logged."""
         self.without_room: set[GroupID] = set()
@@ -283,7 +284,10 @@ class Replicas(ReplicaListener):
 
     def create_soon(self, logs: Sequence[NewLog], done: Callable[[], None]) -> None:
         """Create logs in the background, and call `done` when they may be opened. None may be opened before."""
-        self._files.create_soon(logs, lambda: self._drain.afterwards(done))
+        drain = self._drain
+        self._files.create_soon(
+            logs, lambda error: drain.afterwards(done) if error is None else drain.disk_failed(error)
+        )
 
     def on_disk(self, group: GroupID, name: str) -> bool:
         """Whether this node has a log of `group`, open or not."""
@@ -414,6 +418,7 @@ class Replicas(ReplicaListener):
                 replica.raft.allow_for_delay(DELAY_CREDIT * late)
         now = self._ticked = self._clock()
         self._removal.free_memory(now)
+        self._save_next()
         if self._visits:
             self._visits.popleft()()
         for replica in list(self.active.values()):
@@ -597,20 +602,25 @@ class Replicas(ReplicaListener):
                 replica.members.transfer(max(others, key=replica.members.progress))
         return len(rows)
 
-    def checkpoint(self, at_least: int = CHECKPOINT_BYTES) -> None:
+    def checkpoint(self, at_least: int = CHECKPOINT_BYTES, *, spread: bool = False) -> None:
         """Write checkpoints of a few replicas to which `at_least` bytes came since the last one;
-        the others have their turn later."""
+        the others have their turn later. With `spread`, one of them is begun in each of the next ticks."""
         try:
             self._files.sync_marks()
             self._ballots.add_copy()
         except OSError as error:
             return self._drain.disk_failed(error)
-        saved = 0
-        for replica in self._to_save.some():
-            if replica.known_behind_checkpoint >= at_least:
-                saved += bool(self._drain.call_replica(replica, replica.save_soon, at_least))
-            if saved == CHECKPOINTS_PER_TICK:
-                return
+        due = (replica for replica in self._to_save.some() if replica.is_save_due(at_least))
+        self._due_saves.extend(
+            (replica, at_least) for replica in islice(due, CHECKPOINTS_PER_TICK - len(self._due_saves))
+        )
+        while self._due_saves and not spread:
+            self._save_next()
+
+    def _save_next(self) -> None:
+        if self._due_saves:
+            replica, at_least = self._due_saves.popleft()
+            self._drain.call_replica(replica, replica.save_soon, at_least)
 
     def find_chain(self, group: GroupID) -> Chain | None:
         """Return the segments of a replica with the fast path's progress; None unless it is open."""

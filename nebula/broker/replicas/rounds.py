@@ -1,14 +1,37 @@
-"""Visits a node's replicas round-robin, some at a time, so that no pass takes long even with many thousands."""
+"""Periodic tasks visit a node's replicas some at a time, so that no reactor turn takes long even with thousands."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
+from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
 REPLICAS_PER_PASS = 500
 """The maximum number of replicas per pass, which takes a few milliseconds."""
+SLICE_US, PAUSE_S = 800, 0.005
+"""The estimated work of one slice of `visit_slowly`, and the pause after it. A write needs several turns of three
+nodes, and would meet a slice in each of them if there were no pauses."""
+REFRESH_US = 80
+"""The work of taking a replica's progress from the fast path, with cold CPU caches."""
+
+
+def visit_cost_us(replica: Replica, own_us: int) -> int:
+    """Estimate the work of a visit that reads the replica's state, and takes `own_us` beside that."""
+    return own_us + (REFRESH_US if replica.take_progress is not None else 0)
+
+
+async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 4) -> AsyncIterator[Replica]:
+    """Yield those of the present replicas that still run, in short slices. For work that no request waits for."""
+    left = SLICE_US
+    for replica in list(replicas):
+        if left <= 0 and not replica.stopped:
+            left = SLICE_US
+            await pause(clock, PAUSE_S)
+        if not replica.stopped:
+            left -= visit_cost_us(replica, own_us)
+            yield replica
 
 
 class Rounds:

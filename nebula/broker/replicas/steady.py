@@ -65,6 +65,8 @@ CHECKS_PER_S = 80
 """A check takes a leader's progress from the fast path, which costs tens of microseconds. The more leaders have
 traffic, the longer each waits for its check, to keep to this rate. By then the next append has usually
 carried the commit."""
+MIN_CHECKS_PER_TICK, CHECK_TICKS = 20, 16
+"""Leaders whose traffic has begun together are due together. Their checks are spread over so many ticks."""
 MAX_CHECK_DELAY = 2.0
 """Election timeouts that a leader waits for its check at most."""
 SILENCE_BEFORE_ASKING = 0.45
@@ -120,7 +122,7 @@ class SteadyGroups(ReplicaListener):
         apart from a slice of the audit."""
         now = self._clock()
         delay = min(max(self._heartbeat, self._activity.watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
-        due = self._activity.take_watched(now - delay)
+        due = self._activity.take_watched(now - delay, max(MIN_CHECKS_PER_TICK, self._activity.watched // CHECK_TICKS))
         if not self._replicas.allows_steady:
             return
         for replica, queued_at in due:

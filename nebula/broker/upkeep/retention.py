@@ -10,10 +10,11 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.process.clock import NodeClock, pause
+from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.deleted_jobs import DeletedJobs, QueuePosition
 from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummary, new_start, wants_roll
@@ -24,8 +25,8 @@ from nebula.cluster.topics import COORDINATED
 from nebula.model import TopicPartition
 from nebula.storage.segment import Segment
 
-SLICE = 50
-"""Partitions checked per reactor turn, which takes a millisecond or two."""
+CHECK_US = 40
+"""The work of checking one partition."""
 
 GroupNeedsQuery = list[tuple[int, list[str]]]
 """Rows of an idle time and topic names. A group counts as active for that many milliseconds after its last commit."""
@@ -82,12 +83,9 @@ class RetentionRounds:
             if MIRROR in topic.own and name in policies:  # its log start follows the source's
                 policies[name] = policies[name]._replace(delete=False)
         consumed = await self._consumed(self._question(policies))
-        for number, (tp, replica) in enumerate(list(self._replicas.by_name.items())):
-            policy = policies.get(tp.topic)
-            if policy is not None and self._replicas.has(replica):
+        async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, CHECK_US):
+            if (tp := replica.tp) is not None and (policy := policies.get(tp.topic)) and self._replicas.has(replica):
                 self._cleaner.call_replica(replica, self._one, tp, replica, policy, local.get(tp.topic), consumed)
-            if number % SLICE == SLICE - 1:
-                await pause(self._clock)
 
     def _question(self, policies: dict[str, RetentionConfig]) -> GroupNeedsQuery:
         """The topics with partitions led by this node whose retention concerns groups."""

@@ -6,14 +6,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.process.clock import NodeClock
+from nebula.broker.process.clock import Clock, NodeClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.replicas.appends import MARKS
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.cleaner import Cleaner, Guard
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
@@ -47,7 +49,7 @@ class Upkeep:
         self.retention = RetentionRounds(every_s, state, replicas, self.cleaner, clock, consumed)
         self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock)
         self._scrubber = Scrubber(jobs, replicas.groups.values, call_replica, min(every_s, ROUND_S))
-        self._producers = ProducerExpiry()
+        self._producers = ProducerExpiry(clock)
         replicas.listen(self.cleaner)
 
     def tick(self, current: bool) -> None:
@@ -68,8 +70,8 @@ class Upkeep:
         yield from self.retention.deleted_jobs.samples()
 
 
-EVERY_S, PER_TICK = 10.0, 2000
-"""Seconds between rounds over all replicas, and how many of them one look takes."""
+EVERY_S = 10.0
+"""Seconds between rounds over all replicas."""
 MAX_BYTES = 64 << 20
 """Memory for the producers of all replicas of a node: 240,000 that all write, 340,000 that wrote once. A limit for each
 partition does not do where there are ten thousand partitions."""
@@ -78,32 +80,36 @@ partition does not do where there are ten thousand partitions."""
 class ProducerExpiry:
     """A node forgets producers that were silent for long. If it remembers too many, it forgets them earlier."""
 
-    def __init__(self) -> None:
+    log = Logger()
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self._next = 0.0
-        self._left: list[Replica] = []
-        self._remembering: list[Replica] = []
-        """The replicas of this round that have producer state."""
+        self._running = False
 
     def tick(self, partitions: Collection[Replica], now: float, cluster: Mapping[str, str]) -> None:
         """Called about once a second, with the cluster's configs."""
-        if now < self._next and not self._left:
+        if now < self._next or self._running:
             return
         after = float(in_force(PRODUCER_EXPIRATION, cluster)) / 1000
-        if not self._left:
-            self._next, self._left = now + min(EVERY_S, after / MARKS), list(partitions)
-        lot, self._left = self._left[:PER_TICK], self._left[PER_TICK:]
-        for replica in lot:
-            if replica.producers.state and not replica.stopped:
-                replica.producers.expire(now, after, replica.high_watermark)
-                self._remembering.append(replica)
-        if self._left:
-            return
-        remembering, self._remembering = self._remembering, []
-        sizes = [replica.producers.state.size for replica in remembering]
-        if sum(sizes) > MAX_BYTES:
-            most = _level(sizes, MAX_BYTES)
-            for replica in remembering:
-                replica.producers.state.forget(max_bytes=most)
+        self._next, self._running = now + min(EVERY_S, after / MARKS), True
+        Deferred.fromCoroutine(self._round(partitions, now, after)).addErrback(
+            lambda failure: self.log.failure("expiring producers failed", failure)
+        )
+
+    async def _round(self, partitions: Collection[Replica], now: float, after: float) -> None:
+        sizes, began = dict[Replica, int](), self._clock.seconds()
+        try:
+            async for replica in visit_slowly(partitions, self._clock):
+                if replica.producers.state:
+                    replica.producers.expire(now + self._clock.seconds() - began, after, replica.high_watermark)
+                    sizes[replica] = replica.producers.state.size
+            if sum(sizes.values()) > MAX_BYTES:
+                max_bytes = _level(sizes.values(), MAX_BYTES)
+                async for replica in visit_slowly(sizes, self._clock):
+                    replica.producers.state.forget(max_bytes=max_bytes)
+        finally:
+            self._running = False
 
 
 def _level(sizes: Collection[int], room: int) -> int:

@@ -12,7 +12,15 @@ from typing import Any
 from twisted.logger import Logger, LogLevel
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.assigned_replicas import MAX_OPENS_AT_ONCE, TURN_S, AssignedReplicas, WantedVoters, caches
+from nebula.broker.control.assigned_replicas import (
+    FEW_OPENS_AT_ONCE,
+    MANY_QUEUED,
+    MAX_OPENS_AT_ONCE,
+    TURN_S,
+    AssignedReplicas,
+    WantedVoters,
+    caches,
+)
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replicas import Replicas
@@ -34,8 +42,10 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.model import TopicPartition
 from nebula.storage import BallotJournal
+from nebula.storage.background import ImmediateBackground
 from tests.broker.control.test_controller import Alone
-from tests.storage.world import PowerCut, StoppableDisk
+from tests.storage.test_journal import LoseAll
+from tests.storage.world import ByHand, PowerCut, StoppableDisk
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.tiers import in_tier
 from tests.support.work import growth
@@ -95,11 +105,44 @@ class AssignmentTests(Beside):
     def test_many_are_opened_in_several_turns(self) -> None:
         """If this failed, a topic of thousands of partitions would stop its nodes for longer than an
         election timeout."""
-        self.create("t", 2 * MAX_OPENS_AT_ONCE + 1)
-        self.assertEqual(len(self.opened), MAX_OPENS_AT_ONCE)
+        self.create("t", 2 * FEW_OPENS_AT_ONCE + 1)
+        self.assertEqual(len(self.opened), FEW_OPENS_AT_ONCE)
         for _ in range(2):
             self.turns.pop()()
-        self.assertEqual((len(self.opened), self.turns), (2 * MAX_OPENS_AT_ONCE + 1, []))
+        self.assertEqual((len(self.opened), self.turns), (2 * FEW_OPENS_AT_ONCE + 1, []))
+
+    def test_very_many_share_their_syncs(self):
+        """If this failed, a topic of thousands of partitions would need thousands of syncs."""
+        self.create("t", MANY_QUEUED + 1)
+        self.assertEqual(len(self.opened), MAX_OPENS_AT_ONCE)
+
+    def create_slowly(self):
+        """Create a topic whose logs the test must let the background make."""
+        self.background = ByHand()
+        self.patch(ImmediateBackground, "submit", lambda _self, *job: self.background.submit(*job))
+        self.create("t", 2)
+
+    def test_the_background_creates_the_logs(self):
+        """If this failed, all partitions of a node would wait for the disk whenever a topic is created,
+        or a replica would take part before its files are durable."""
+        before = dict(self.disk.operations)
+        self.create_slowly()
+        self.assertEqual((self.disk.operations, self.opened), (before, []))
+        job = self.background.work()
+        before = dict(self.disk.operations)
+        job.done(None)
+        self.assertEqual((self.disk.operations, self.opened), (before, ["t-0", "t-1"]))
+        self.disk.crash(LoseAll())
+        self.assertEqual(len(self.disk.durable_files("/d/partitions/00000001", "")), 2)
+
+    def test_deleted_while_it_is_created(self):
+        """If this failed, the files of a topic that was deleted at once would stay until the next start."""
+        self.create_slowly()
+        self.apply(DeleteTopic("t"))
+        for _ in range(2):
+            self.background.run()
+            self.node.replicas.tick()
+        self.assertEqual((self.opened, len(self.disk.listdir("/d/partitions"))), ([], 1))
 
     def test_a_busy_disk_gets_shorter_turns(self) -> None:
         """If this failed, new files on a slow disk would cost a node its leaderships."""

@@ -6,8 +6,10 @@ from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.coordinators.share_reader import ShareReader
 from nebula.broker.disk.files import RealFile
 from nebula.broker.replicas.read_ahead import TIMEOUT_S
+from nebula.broker.replicas.tail_reader import TailReader
 from nebula.records.batch import read_header
 from tests.broker.replicas.test_hotpath import TOPIC, Leader, batch
 
@@ -74,3 +76,16 @@ class ReadAheadTests(SynchronousTestCase):
         self.patch(RealFile, "is_cached", lambda _file, _at: True)
         self.assertIn(b"old", self.records(self.fetch(0)))
         self.assertEqual(self.jobs, [])
+
+    def test_a_queue_waits_for_the_thread(self):
+        """If this failed, a queue with a backlog would make producers wait for the disk, or never get its old jobs."""
+        replica, woken = self.node.replica, []
+        replica.cold_reads._read_ahead = self.node.broker._read_ahead
+        replica.watch(lambda: woken.append(True))
+        readers = ShareReader(replica), TailReader(replica)
+        self.assertEqual((readers[0].read(0, 1, 1000, 2).chunks, readers[1].take(0, 1, 1000, 2)), ([], ([], 0)))
+        self.assertEqual((self.reads, woken), ([], []))
+        ((_job, done),) = self.jobs
+        done(None, None)
+        self.assertEqual(woken, [True])
+        self.assertEqual((readers[0].read(0, 1, 1000, 2).end, readers[1].take(0, 1, 1000, 2)[1]), (1, 1))

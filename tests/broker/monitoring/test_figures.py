@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
@@ -17,11 +18,9 @@ class FigureTests(SynchronousTestCase):
     def test_traffic(self):
         """If this failed, the graph would count internal topics, or be negative after a deletion or a change of the
         clock."""
-        replicas = [Mock(tp=Mock(topic=name)) for name in ("orders", "__consumer_offsets")]
+        replicas = [Mock(tp=Mock(topic=name), stopped=False) for name in ("orders", "__consumer_offsets")]
         self.now = 0
-        history = TrafficHistory(
-            Mock(visit=lambda count, done: (count(replicas), done())), Mock(counts=[]), lambda: self.now
-        )
+        history = TrafficHistory(Mock(by_name=dict(enumerate(replicas))), Mock(counts=[]), Clock(), lambda: self.now)
         for self.now, records in ((10, 50), (10, 50), (30, 0)):
             for each in replicas:
                 each.produced.records, each.fetched.records = records, 2 * records

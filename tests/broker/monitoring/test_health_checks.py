@@ -32,7 +32,11 @@ class TroubleTests(SynchronousTestCase):
         )
         self.damaged = []
         self.replica = SimpleNamespace(
-            serving=False, producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open))
+            tp=TopicPartition("bills", 0),
+            stopped=False,
+            take_progress=None,
+            serving=False,
+            producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open)),
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
         nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list, lost_jobs=list)

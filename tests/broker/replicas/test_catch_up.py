@@ -7,8 +7,10 @@ from collections import Counter
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.disk.files import RealFile
 from nebula.broker.replicas import catch_up
 from nebula.broker.replicas.catch_up import MAX_QUEUED_BYTES, MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
+from nebula.broker.replicas.read_ahead import ReadAhead
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.tiers import in_tier
 
@@ -70,3 +72,18 @@ class ClusterTests(SynchronousTestCase):
             self.patch(CatchUpPacer, "spend", counted)
         self.assertGreaterEqual(len(reads), topic.partitions)
         self.assertEqual(max(reads.values()), 1)
+
+    def test_old_records_are_loaded_first(self):
+        """If this failed, a leader would read cold segments in its event loop, or a follower would stay behind."""
+        events, load, spend = [], ReadAhead.load, CatchUpPacer.spend
+        with Scene() as scene:
+            topic = scene.create("t", 1, segment_bytes="1024")
+            away = next(member for member in scene.members.values() if not member.node.replicas.leading)
+            away.away_s = 3.0, 3.0
+            away.kill()
+            for _ in range(30):
+                scene.publish(topic, 1, 0)
+            self.patch(RealFile, "is_cached", lambda _file, _at: False)
+            self.patch(ReadAhead, "load", lambda *args: events.append("load") or load(*args))
+            self.patch(CatchUpPacer, "spend", lambda pacer, size: events.append("read") or spend(pacer, size))
+        self.assertIn("load read load read", " ".join(events))

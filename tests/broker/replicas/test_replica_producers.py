@@ -3,6 +3,7 @@ and bounded over a node."""
 
 from __future__ import annotations
 
+from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis import logs
@@ -40,7 +41,7 @@ class ExpiryTests(SynchronousTestCase):
         self.disk = SimulatedDisk()
         self.node = ManualHost(self.disk)
         self.partitions = [self.node.open(1)]
-        self.expiry = ProducerExpiry()
+        self.expiry = ProducerExpiry(Clock())
         self.now = 1000.0
         self.configs: dict[str, str] = {}
 

@@ -7,6 +7,8 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.replicas import rounds
+from nebula.broker.replicas.rounds import SLICE_US
 from nebula.broker.upkeep import retention, upkeep
 from nebula.broker.upkeep.deleted_jobs import REPORTED_S, QueuePosition
 from nebula.cluster.cleaning import NeededOffsets
@@ -163,7 +165,8 @@ class RetentionTests(SynchronousTestCase):
 
     def test_each_topic_has_its_own_policy(self):
         """If this failed, the retention of one topic would delete records of another, or a slice would be missed."""
-        self.patch(retention, "SLICE", 2)
+        self.patch(retention, "CHECK_US", SLICE_US // 2)
+        self.patch(rounds, "PAUSE_S", 0)
         others = {"kept": ("-1", "delete"), "table": ("1000", "compact"), "both": ("1000", "compact,delete")}
         for name, (ms, policy) in others.items():
             self.node.create(name, retention_ms=ms, cleanup_policy=policy)

@@ -65,7 +65,7 @@ class ConsoleCase(SynchronousTestCase):
         self.events = EventLog("n1")
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
         group_reports = GroupReports(node.groups, lag, node.clock.wall_ms)
-        self.traffic = TrafficHistory(node.replicas, node.server.timings[wire.NUMBERS["Produce"]])
+        self.traffic = TrafficHistory(node.replicas, node.server.timings[wire.NUMBERS["Produce"]], node.clock)
         gauges = {
             "at": 1.0, "ready": True, "clients": 1, "stall_ms": 1.0, "disk_free": 50, "disk_size": 100,
             "disk_full": False, "memory": 1, "histograms": {"sync": [0, 9], "ack": [0, 9]}, "links": {},

@@ -1,0 +1,74 @@
+"""Periodic work on all replicas takes many short reactor turns."""
+
+from types import SimpleNamespace
+
+from twisted.internet.defer import Deferred
+from twisted.internet.task import Clock
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.components import housekeeping
+from nebula.broker.replicas.replicas import CHECKPOINT_BYTES
+from nebula.broker.replicas.rounds import PAUSE_S, REFRESH_US, SLICE_US, visit_slowly
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch
+from tests.support.simulator.host import ManualHost
+
+TIER = "quick"
+
+
+class SliceTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock, self.visited = Clock(), []
+
+    def visit(self, count, take_progress=None):
+        self.replicas = [SimpleNamespace(stopped=False, take_progress=take_progress) for _ in range(count)]
+
+        async def visit():
+            async for replica in visit_slowly(self.replicas, self.clock, 20):
+                self.visited.append(replica)
+
+        return Deferred.fromCoroutine(visit())
+
+    def test_replicas_with_traffic_get_shorter_slices(self):
+        """If this failed, a timer would stall a node with 1,000 active partitions for tens of milliseconds."""
+        done, per_slice = self.visit(1000, take_progress=print), SLICE_US // (20 + REFRESH_US)
+        for slices in range(1, 1000 // per_slice + 1):
+            self.assertEqual(len(self.visited), slices * per_slice)
+            self.clock.advance(PAUSE_S)
+        self.successResultOf(done)
+
+    def test_stopped_replicas_are_left_out(self):
+        """If this failed, a round would use closed logs, or keep its timer after the node has stopped."""
+        done = self.visit(1000)
+        for replica in self.replicas:
+            replica.stopped = True
+        self.clock.advance(PAUSE_S)
+        self.successResultOf(done)
+        self.assertEqual(len(self.visited), SLICE_US // 20)
+
+    def test_slow_services_tick_in_turns_of_their_own(self):
+        """If this failed, the periodic work of all services would add up to one stall, or go on after a stop."""
+
+        def tick():
+            self.visited.append(self.clock.seconds())
+            self.clock.rightNow += 2 * housekeeping.TURN_S
+
+        service = housekeeping.HousekeepingService(self.clock, lambda: [SimpleNamespace(tick=tick)] * 3, lambda: 1.0)
+        service.startService()
+        self.clock.advance(1.0)
+        self.assertEqual(len(self.visited), 1)
+        self.clock.advance(housekeeping.PAUSE_S)
+        service.stopService()
+        self.assertEqual((len(self.visited), self.clock.getDelayedCalls()), (2, []))
+
+    def test_the_checkpoints_of_logs_begin_one_by_one(self):
+        """If this failed, busy partitions would have a burst of small syncs every second, or no checkpoints."""
+        node, data = ManualHost(), build_batch([(None, bytes(CHECKPOINT_BYTES), (), 0)])
+        replicas = [node.open(group, 1 << 22) for group in (1, 2)]
+        for replica in replicas:
+            replica.append(memoryview(bytearray(data)), read_header(data))
+            node.run()
+        node.replicas.checkpoint(spread=True)
+        for saved in range(3):
+            self.assertEqual(sum(not replica.log.behind_checkpoint for replica in replicas), saved)
+            node.tick()
