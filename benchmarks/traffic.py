@@ -1,7 +1,7 @@
 """The benchmark of record: keyed records on many partitions, with consumer groups, beside Apache Kafka and the C limit.
 
-    python benchmarks/traffic.py [--systems nebula,limit,kafka] [--loads 100:2000,16:2000:8] [--client java]
-                                 [--json FILE]
+    python benchmarks/traffic.py [--systems nebula,limit] [--loads 100:2000,16:2000:8] [--client java]
+                                 [--json FILE] [--plot FILE.svg]
 
 Three nodes and the load generator run on this machine. The topic has replication factor 3, and a record is acknowledged
 after fsync. A load is PARTITIONS:RATE[:GROUPS]: four producers send RATE records per second together, or with 0 as many
@@ -11,16 +11,19 @@ A load can also be the name of a shape in `peers/traffic/shapes.py`, such as tra
 
     python benchmarks/traffic.py --systems nebula,nats --loads shapes
     python benchmarks/traffic.py --systems nebula,limit --loads retention --warm-up 30 --seconds 1800 --rounds 1
+    python benchmarks/traffic.py --systems nebula,kafka-nosync,nats --loads plain --nodes 1
 
 Each measurement has a new cluster. The systems take turns within a round, and the table has the medians of the rounds.
 A measurement counts only if every record was acknowledged and consumed, and no node has ended. "cores" is the CPU time
-of the three nodes together.
+of the nodes together. Above 2 % of steal time, the hypervisor's pauses hide those of the systems. `--plot` draws the
+latency over time in each load's last round, and needs matplotlib.
 
 Systems: `limit` is a C program that does only what a durable, replicated log cannot leave out; `kafka` has
 flush.messages=1, and `kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula
-without the fast path; `nats` is NATS JetStream with fsync, for queues; `workers-2` is Nebula with two workers on each
-machine; `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. A system skips the shapes that it cannot
-run. In a floor, a small produce request stands for each commit or job, which shows what the fast path could give.
+without the fast path; `nats` is NATS JetStream with fsync, and one stream; `workers-2` is Nebula with two workers on
+each machine; `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. A system skips the shapes that it
+cannot run. Three of Kafka's JVMs starve on two cores, so compare with `--nodes 1` there.
+In a floor, a small produce request stands for each commit or job, which shows what the fast path could give.
 """
 
 from __future__ import annotations
@@ -34,6 +37,7 @@ import signal
 import sys
 import tempfile
 from contextlib import closing, nullcontext
+from importlib.util import find_spec
 from itertools import product
 from pathlib import Path
 from statistics import median
@@ -42,7 +46,8 @@ from peers.loads import NoFigure
 from peers.network import on_equal_terms, tcp
 from peers.systems import MissingProgram
 from peers.traffic.clusters import SYSTEMS, TOPIC, start_cluster
-from peers.traffic.generators import CLIENTS, Plan, Result, command_of, generate
+from peers.traffic.disturbances import AWAY, disturbing
+from peers.traffic.generators import CLIENTS, Measurement, Plan, Result, command_of, generate
 from peers.traffic.shapes import COPIES, Load, parse_loads
 from peers.traffic.streams import copying, streams_classpath
 
@@ -62,18 +67,24 @@ HEADINGS = (
     "replay MB/s",
     "worst p99",
     "MB grown",
+    "ack p99.9",
+    "e2e p99.9",
+    "e2e max",
+    "steal %",
 )
-DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0)
+DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1)
 
 
-def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -> Result:
+def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -> Measurement:
     """Put a load on a new cluster. :raises NoFigure: the generator has failed, or records are missing.
 
     :raises NodeEnded: a node has ended.
     """
     folder = Path(tempfile.mkdtemp(dir=build))
     try:
-        with closing(start_cluster(system, folder, load, options.sync_delay_ms)) as cluster:
+        with closing(start_cluster(system, folder, load, options.sync_delay_ms, options.nodes)) as cluster:
+            if load.meanwhile == "catch-up":
+                cluster.stop_node(AWAY)
             plan = Plan(
                 brokers=",".join(f"{host}:{port}" for host, port in cluster.brokers),
                 topic=TOPIC,
@@ -88,8 +99,12 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 **getattr(cluster, "credentials", {}),
             )._replace(**load.plan)
             try:
-                with copying(plan.brokers, TOPIC, COPIES, folder) if plan.consumed_topic else nullcontext():
-                    return generate(command_of(options.client, build), plan, cluster.pids, folder / "generator.log")
+                with (
+                    copying(plan.brokers, TOPIC, COPIES, folder) if plan.consumed_topic else nullcontext(),
+                    disturbing(load.meanwhile, cluster, plan.seconds / 3) as reached,
+                ):
+                    command = command_of(options.client, build)
+                    return generate(command, plan, cluster.pids, folder / "generator.log", reached)
             finally:
                 cluster.check()
     finally:
@@ -99,26 +114,34 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
 
 def row(load: str, system: str, result: Result) -> str:
     cells = "".join(f"{value:>12,.{decimals}f}" for value, decimals in zip(result, DECIMALS, strict=True))
-    return f"{load:<14}{system:<14}{cells}"
+    return f"{load:<15}{system:<13}{cells}"
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--systems", default="nebula,limit,kafka", help=f"of {', '.join(SYSTEMS)}")
+    parser.add_argument("--systems", default="nebula,limit", help=f"of {', '.join(SYSTEMS)}")
     parser.add_argument("--loads", default=LOADS, type=parse_loads)
     parser.add_argument("--client", default=CLIENTS[0], choices=CLIENTS)
     parser.add_argument("--size", default=1024, type=int, help="bytes of each record's value")
     parser.add_argument("--rounds", default=3, type=int)
-    parser.add_argument("--warm-up", default=3.0, type=float, help="seconds; more for many partitions and for Kafka")
-    parser.add_argument("--seconds", default=5.0, type=float, help="of each measurement")
+    parser.add_argument("--warm-up", default=6.0, type=float, help="seconds; more for many partitions and for Kafka")
+    parser.add_argument("--seconds", default=30.0, type=float, help="of each measurement")
     parser.add_argument("--sync-delay-ms", default=0.0, type=float, help="added to each sync, as on a cloud disk")
     parser.add_argument("--json", type=Path, help="write the results of all rounds to this file")
+    parser.add_argument("--plot", type=Path, help="draw the latency over time into this file")
+    parser.add_argument("--nodes", default=3, type=int, choices=(1, 3))
     options = parser.parse_args()
+    if options.plot and find_spec("matplotlib") is None:
+        parser.error("--plot needs matplotlib (pip install matplotlib)")
     options.systems = options.systems.split(",")
     if unknown := set(options.systems) - set(SYSTEMS):
         parser.error(f"--systems: {', '.join(sorted(unknown))} is not one of {', '.join(SYSTEMS)}")
     if options.client != CLIENTS[0] and {"limit", "tls"} & set(options.systems):
         parser.error(f"the systems limit and tls need --client {CLIENTS[0]}")
+    if options.nodes == 1 and (
+        "limit" in options.systems or any(load.meanwhile == "catch-up" for load in options.loads)
+    ):
+        parser.error("the system limit and the load catch-up need three nodes")
     for load in options.loads:
         if load.plan and options.client != CLIENTS[0]:
             parser.error(f"the shape {load.name} needs --client {CLIENTS[0]}")
@@ -145,6 +168,7 @@ def main() -> int:
     _soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     results: dict[tuple[str, str], list[Result]] = {}
+    timelines: dict[tuple[str, str], list[float]] = {}
     failures = 0
     with tempfile.TemporaryDirectory(prefix="nebula-traffic-") as name:
         build = Path(name)
@@ -152,14 +176,14 @@ def main() -> int:
             if not load.runs_on(system):
                 continue
             try:
-                result = measure(system, load, options, build)
+                result, timelines[load.name, system] = measure(system, load, options, build)
             except (NoFigure, NodeEnded) as reason:
                 failures += 1
                 print(f"{load.name} {system}: no result: {reason}", file=sys.stderr)
             else:
                 results.setdefault((load.name, system), []).append(result)
                 print(row(load.name, system, result), file=sys.stderr)
-    print(f"\n{'load':<14}{'system':<14}" + "".join(f"{heading:>12}" for heading in HEADINGS))
+    print(f"\n{'load':<15}{'system':<13}" + "".join(f"{heading:>12}" for heading in HEADINGS))
     for (name, system), rounds in results.items():
         print(row(name, system, Result(*map(median, zip(*rounds, strict=True)))))
     print(
@@ -174,6 +198,10 @@ def main() -> int:
             for result in rounds
         ]
         options.json.write_text(json.dumps(rows, indent=1))
+    if options.plot and timelines:
+        from peers.traffic.plot import draw_timelines
+
+        draw_timelines(timelines, options.plot)
     return 1 if failures else 0
 
 

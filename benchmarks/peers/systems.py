@@ -54,6 +54,8 @@ class PeerSystem:
     """What an acknowledged publish may rely on, with fsync and without it."""
     speaks = "kafka"
     """The protocol of its clients, as `load.c` names it."""
+    size = 3
+    """The number of nodes. The limits always have three."""
     warm_up_s = 0.5
     wrapper: tuple[str, ...] = ()
     """A command that runs each node's command."""
@@ -184,20 +186,22 @@ class NatsServers(PeerSystem):
 
     def start(self) -> None:
         self._base = base = free_base(3)
-        self.brokers = [("127.0.0.1", base + number) for number in range(3)]
-        routes = ", ".join(f'"nats://127.0.0.1:{base + 1000 + number}"' for number in range(3))
+        self.brokers = [("127.0.0.1", base + number) for number in range(self.size)]
+        routes = ", ".join(f'"nats://127.0.0.1:{base + 1000 + number}"' for number in range(self.size))
         sync = "sync_interval: always" if self.fsync else ""
-        for number in range(3):
+        for number in range(self.size):
             config = self.folder / f"n{number}.conf"
+            cluster = f'cluster {{ name: bench, listen: "127.0.0.1:{base + 1000 + number}", routes: [{routes}] }}\n'
             config.write_text(
                 f'server_name: n{number}\nlisten: "127.0.0.1:{base + number}"\n'
                 f'jetstream {{ store_dir: "{self.folder}/n{number}"\n{sync} }}\n'
-                f'cluster {{ name: bench, listen: "127.0.0.1:{base + 1000 + number}", routes: [{routes}] }}\n'
+                f"{cluster if self.size > 1 else ''}"
             )
             self.spawn(self.program(), "-c", config)
-        stream = {"name": TOPIC, "subjects": [TOPIC], "num_replicas": 3, "storage": "file"}
+        stream = {"name": TOPIC, "subjects": [TOPIC], "num_replicas": self.size, "storage": "file"}
         self.wait("a stream can be made", lambda: self._ask("CREATE", stream))
-        self.leader()
+        if self.size > 1:
+            self.leader()
 
     def leader(self) -> int:
         return self._base + int(self.wait("all replicas follow the stream's leader", self._leader))
@@ -246,7 +250,7 @@ class KafkaSpeaking(PeerSystem):
             {
                 "name": name,
                 "num_partitions": count,
-                "replication_factor": 3,
+                "replication_factor": self.size,
                 "configs": [{"name": key, "value": value} for key, value in self.configs[self.fsync].items()],
             }
             for name, count in self.topics.items()
@@ -263,7 +267,7 @@ class KafkaSpeaking(PeerSystem):
             topics = client.metadata(list(self.topics), create=False)["topics"]
         partitions = [row for topic in topics for row in topic["partitions"]]
         return len(partitions) == sum(self.topics.values()) and all(
-            row["leader_id"] == row["replica_nodes"][0] and len(row["isr_nodes"]) == 3 for row in partitions
+            row["leader_id"] == row["replica_nodes"][0] and len(row["isr_nodes"]) == self.size for row in partitions
         )
 
     def leader(self, topic: str = TOPIC) -> int:
@@ -303,7 +307,7 @@ class NebulaServers(KafkaSpeaking):
 
     def start(self) -> None:
         base = free_base(3 * self.workers)
-        self._cluster = NodesElsewhere(3, base, str(self.folder), self.settings, secured=self.secured)
+        self._cluster = NodesElsewhere(self.size, base, str(self.folder), self.settings, secured=self.secured)
         self._cluster.python = self.python
         self._cluster.workers = self.workers
         self._cluster.wrapper = list(self.wrapper)
@@ -313,9 +317,18 @@ class NebulaServers(KafkaSpeaking):
         self.make_topics()
 
     @property
+    def nodes(self) -> NodesElsewhere:
+        return self._cluster
+
+    def stop_node(self, name: str) -> None:
+        """Stop a node in order. That does not count as a failure."""
+        self._cluster.stop(name)
+        self._first_pids = set(self.pids)
+
+    @property
     def pids(self) -> list[int]:
-        """The nodes; with workers also the process that looks after them."""
-        pids = [process.pid for process in self._cluster.processes.values()]
+        """The nodes that run; with workers also the process that looks after them."""
+        pids = [process.pid for process in self._cluster.processes.values() if process.poll() is None]
         children = [Path(f"/proc/{pid}/task/{pid}/children").read_text().split() for pid in pids]
         return pids + [int(pid) for each in children for pid in each]
 
@@ -422,8 +435,8 @@ class KafkaServers(KafkaSpeaking):
 
     def start(self) -> None:
         base = free_base(3)
-        voters = ",".join(f"{number + 1}@127.0.0.1:{base + 1000 + number}" for number in range(3))
-        files = [self._configure(number, base, voters) for number in range(3)]
+        voters = ",".join(f"{number + 1}@127.0.0.1:{base + 1000 + number}" for number in range(self.size))
+        files = [self._configure(number, base, voters) for number in range(self.size)]
         identity = ("-t", "4L6g3nShT-eMCtK--X86sw")
         making = [self._java("kafka.tools.StorageTool", "format", *identity, "-c", file) for file in files]
         if any(process.wait(START_S) for process in making):
@@ -431,7 +444,7 @@ class KafkaServers(KafkaSpeaking):
         self._processes.clear()
         for file in files:
             self._java("kafka.Kafka", file)
-        self.brokers = [("127.0.0.1", base + number) for number in range(3)]
+        self.brokers = [("127.0.0.1", base + number) for number in range(self.size)]
         self.wait("the brokers know each other", self._are_ready)
         self.make_topics()
 
@@ -442,7 +455,7 @@ class KafkaServers(KafkaSpeaking):
             "listeners": f"{address},{quorum}", "advertised.listeners": address,
             "controller.listener.names": "CONTROLLER",
             "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
-            "log.dirs": self.folder / f"k{number}",
+            "log.dirs": self.folder / f"k{number}", "offsets.topic.replication.factor": self.size,
         }  # fmt: skip
         file = self.folder / f"k{number}.properties"
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
@@ -454,7 +467,7 @@ class KafkaServers(KafkaSpeaking):
     def _are_ready(self) -> bool:
         for broker in self.brokers:
             with WireClient(broker) as client:
-                if len(client.metadata([])["brokers"]) < 3:
+                if len(client.metadata([])["brokers"]) < self.size:
                     return False
         return True
 

@@ -1,4 +1,4 @@
-"""The systems that `benchmarks/traffic.py` measures: three nodes with one topic."""
+"""The systems that `benchmarks/traffic.py` measures: three nodes, or one, with one topic."""
 
 from __future__ import annotations
 
@@ -92,9 +92,9 @@ SYSTEMS: dict[str, type[PeerSystem]] = {
 }
 
 
-def start_cluster(name: str, folder: Path, load: Load, sync_delay_ms: float) -> Any:
+def start_cluster(name: str, folder: Path, load: Load, sync_delay_ms: float, size: int = 3) -> Any:
     """Start a system in `folder`, with the topic. Compiled programs are kept in the parent folder."""
-    attributes: dict[str, Any] = {"topics": {TOPIC: load.partitions, **load.other_topics}, "load": load}
+    attributes: dict[str, Any] = {"topics": {TOPIC: load.partitions, **load.other_topics}, "load": load, "size": size}
     if issubclass(kind := SYSTEMS[name], KafkaSpeaking):
         attributes["configs"] = {True: {**kind.configs[True], **load.configs}}
     if sync_delay_ms:

@@ -14,8 +14,9 @@ import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from peers.loads import NoFigure, cpu_s, memory_mb
 from peers.systems import MissingProgram, jars
@@ -24,6 +25,7 @@ HERE = Path(__file__).parent
 CLIENTS = ("franz-go", "librdkafka", "java")
 GRACE_S = 180
 """How much longer than its plan a generator may run."""
+STEP_S = 0.1
 
 
 class Plan(NamedTuple):
@@ -82,6 +84,17 @@ class Result(NamedTuple):
     worst_minute_p99_ms: float
     """End to end. This and the next are 0 for a measurement of less than two minutes."""
     memory_growth_mb: float
+    ack_p999_ms: float
+    end_to_end_p999_ms: float
+    end_to_end_max_ms: float
+    steal_percent: float
+    """The share of the time in which the hypervisor kept the machine's cores."""
+
+
+class Measurement(NamedTuple):
+    result: Result
+    timeline_ms: list[float]
+    """The highest end-to-end latency in each `STEP_S`, by the order of arrival."""
 
 
 def command_of(client: str, build: Path) -> list[str]:
@@ -102,8 +115,8 @@ def command_of(client: str, build: Path) -> list[str]:
     return [str(program)]
 
 
-def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Result:
-    """Run a generator against the nodes with these process IDs.
+def generate(command: list[str], plan: Plan, pids: list[int], log: Path, reached: Callable[[str], None]) -> Measurement:
+    """Run a generator against the nodes with these process IDs. `reached` is called with "begin" and "end".
 
     :raises NoFigure: the generator has failed, or not every record was acknowledged and consumed.
     """
@@ -121,7 +134,8 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
             process.stdin.close()
             for line in process.stdout:
                 if line in ("begin\n", "end\n"):
-                    samples.append((time.monotonic(), cpu_s(pids), cpu_s([process.pid]), memory_mb(pids)))
+                    samples.append((time.monotonic(), cpu_s(pids), cpu_s([process.pid]), memory_mb(pids), *_ticks()))
+                    reached(line.strip())
                 elif line.startswith("{"):
                     report = json.loads(line)
         finally:
@@ -129,6 +143,18 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
             process.kill()
     if report is None:
         raise NoFigure(f"the generator ended without a result: {log.read_text()[-500:]}")
+    result = _result_of(report, plan, samples, memory_mb(pids))
+    parts = _equal_parts([] if plan.has_backlog else report["end_to_end_us"], round(plan.seconds / STEP_S))
+    return Measurement(result, [max(part, default=0) / 1000 for part in parts])
+
+
+def _ticks() -> tuple[int, int]:
+    """The machine's steal time and all its CPU time so far."""
+    ticks = list(map(int, Path("/proc/stat").read_text().split()[1:9]))
+    return ticks[7], sum(ticks)
+
+
+def _result_of(report: dict[str, Any], plan: Plan, samples: list[tuple[float, ...]], memory: float) -> Result:
     acks = sorted(report["ack_us"])
     deliveries = [] if plan.has_backlog else sorted(report["end_to_end_us"])
     is_consumed = report["consumed_in_time"] if plan.has_backlog else len(deliveries) >= len(acks) * plan.groups
@@ -137,7 +163,7 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
     if report["failed"] or not (plan.backlog or 0 < report["sent"] == len(acks)) or not is_consumed:
         counts = f"{report['failed']} failed, {len(acks)} were acknowledged and {len(deliveries)} consumed"
         raise NoFigure(f"of {report['sent']} records for {plan.groups} groups, {counts}")
-    elapsed, nodes_cpu, own_cpu, growth = (end - begin for begin, end in zip(*samples, strict=True))
+    elapsed, nodes_cpu, own_cpu, growth, stolen, ticks = (end - begin for begin, end in zip(*samples, strict=True))
     minutes = int(plan.seconds // 60)
     return Result(
         records_per_s=report["consumed_in_time" if plan.has_backlog else "acked_in_time"] / plan.seconds,
@@ -147,19 +173,26 @@ def generate(command: list[str], plan: Plan, pids: list[int], log: Path) -> Resu
         end_to_end_p99_ms=_percentile_ms(deliveries, 99),
         cores=nodes_cpu / elapsed,
         generator_cores=own_cpu / elapsed,
-        memory_mb=memory_mb(pids),
+        memory_mb=memory,
         transactions_per_s=report.get("transactions", 0) / plan.seconds,
         replayed_mb_per_s=report.get("replayed_bytes", 0) / 1e6 / plan.seconds,
         worst_minute_p99_ms=_worst_p99_ms(report["end_to_end_us"], minutes) if minutes > 1 else 0,
         memory_growth_mb=growth if minutes > 1 else 0,
+        ack_p999_ms=_percentile_ms(acks, 99.9),
+        end_to_end_p999_ms=_percentile_ms(deliveries, 99.9),
+        end_to_end_max_ms=_percentile_ms(deliveries, 100),
+        steal_percent=100 * stolen / ticks,
     )
 
 
 def _worst_p99_ms(latencies_us: list[int], parts: int) -> float:
     """The highest p99 among equal parts of latencies, which are in the order of their arrival."""
-    size = len(latencies_us) // parts
-    return max(_percentile_ms(sorted(latencies_us[part * size : (part + 1) * size]), 99) for part in range(parts))
+    return max(_percentile_ms(sorted(part), 99) for part in _equal_parts(latencies_us, parts))
 
 
-def _percentile_ms(sorted_us: list[int], percent: int) -> float:
-    return sorted_us[(len(sorted_us) - 1) * percent // 100] / 1000 if sorted_us else float("nan")
+def _equal_parts(values: list[int], count: int) -> list[list[int]]:
+    return [values[len(values) * part // count : len(values) * (part + 1) // count] for part in range(count)]
+
+
+def _percentile_ms(sorted_us: list[int], percent: float) -> float:
+    return sorted_us[int((len(sorted_us) - 1) * percent / 100)] / 1000 if sorted_us else float("nan")

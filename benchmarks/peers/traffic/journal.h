@@ -2,7 +2,7 @@
  *
  * On a fast disk the event loop writes and syncs a frame itself, which costs the least. On a slow disk, threads keep
  * several frames in flight at even distances while the loop continues, so that a record waits for little more than one
- * sync. Another thread syncs all other files whenever half of the journal is used.
+ * sync. Another thread syncs the partitions' files once for each half of the journal, one by one at even distances.
  */
 #include <fcntl.h>
 #include <pthread.h>
@@ -27,7 +27,8 @@
 #define SLOW_SYNC_S 0.0005
 enum {
     PAGE = 4096,
-    JOURNAL_BYTES = 32 << 20,
+    JOURNAL_BYTES = 64 << 20,
+    PIECE_BYTES = 256 << 10,
     MAX_FRAME_BYTES = 4 << 20,
     FRAME_HEADER = 16,
     MAX_SYNCS_IN_FLIGHT = 8
@@ -43,7 +44,8 @@ static struct {
     pthread_mutex_t mutex;      /* For the fields below, and for changes of the two counts. */
     pthread_cond_t has_queued, has_synced;
     Buffer queued;
-    size_t position, since_checkpoint;
+    size_t position;
+    _Atomic int64_t reserved; /* The bytes of all frames so far. */
 } journal = {.next_frame = PTHREAD_MUTEX_INITIALIZER,
              .mutex = PTHREAD_MUTEX_INITIALIZER,
              .has_queued = PTHREAD_COND_INITIALIZER,
@@ -74,9 +76,33 @@ static void start_thread(void *(*function)(void *)) {
     pthread_detach(thread);
 }
 
-static void *sync_other_files(void *unused) {
-    syncfs(journal.fd);
+static struct {
+    const int *fds;
+    int count;
+} checkpointed;
+
+/* Visits each file several times if it would otherwise have more than a piece to write. One visit syncs it. */
+static void *spread_checkpoints(void *unused) {
+    int64_t visits = 1 + JOURNAL_BYTES / 2 / PIECE_BYTES / checkpointed.count;
+    int64_t step = JOURNAL_BYTES / 2 / visits / checkpointed.count;
+    for (int64_t number = 0;; number++) {
+        while (journal.reserved < (number + 1) * step) {
+            usleep(2000);
+        }
+        int fd = checkpointed.fds[number % checkpointed.count];
+        if ((number / checkpointed.count + number % checkpointed.count) % visits) {
+            sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+        } else {
+            require(fdatasync(fd) == 0, "a checkpoint");
+        }
+    }
     return unused;
+}
+
+static void start_checkpoints(const int *fds, int count) {
+    checkpointed.fds = fds;
+    checkpointed.count = count;
+    start_thread(spread_checkpoints);
 }
 
 /* Returns the position of a new frame. */
@@ -84,11 +110,7 @@ static size_t reserve_frame(size_t size) {
     pthread_mutex_lock(&journal.mutex);
     size_t position = journal.position + size > JOURNAL_BYTES ? 0 : journal.position;
     journal.position = position + size;
-    journal.since_checkpoint += size;
-    if (journal.since_checkpoint >= JOURNAL_BYTES / 2) {
-        start_thread(sync_other_files);
-        journal.since_checkpoint = 0;
-    }
+    journal.reserved += size;
     pthread_mutex_unlock(&journal.mutex);
     return position;
 }

@@ -683,13 +683,15 @@ static void connect_peers(void) {
 static void create_files(void) {
     char name[64];
     partitions = calloc(partition_count, sizeof *partitions);
+    int *fds = calloc(partition_count, sizeof *fds);
     for (int index = 0; index < partition_count; index++) {
         snprintf(name, sizeof name, "%d-%d.log", self, index);
-        partitions[index].fd = open(name, O_RDWR | O_CREAT | O_TRUNC, 0600);
+        partitions[index].fd = fds[index] = open(name, O_RDWR | O_CREAT | O_TRUNC, 0600);
         require(partitions[index].fd >= 0, name);
     }
     snprintf(name, sizeof name, "%d.journal", self);
     create_journal(name);
+    start_checkpoints(fds, partition_count);
 }
 
 int main(int argc, char **argv) {

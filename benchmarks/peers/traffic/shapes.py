@@ -22,6 +22,8 @@ class Load(NamedTuple):
     configs: Mapping[str, str] = {}
     """The topic's configs."""
     producers: int = PRODUCERS
+    meanwhile: str = ""
+    """The name of the nodes' other work during the measurement, in `disturbances.py`."""
 
     @property
     def other_topics(self) -> dict[str, int]:
@@ -29,10 +31,12 @@ class Load(NamedTuple):
         return {name: count for name, count in sizes.items() if name in self.plan.values()}
 
     def runs_on(self, system: str) -> bool:
+        if self.meanwhile:
+            return system in ("nebula", "release", "python")
         if system == "limit":
             return not self.plan and self.configs.keys() <= {"retention.bytes", "segment.bytes"}
         if system == "nats":
-            return "share" in self.plan and FLOOR not in self.other_topics
+            return FLOOR not in self.other_topics if "share" in self.plan else not (self.plan or self.configs)
         return not (system == "tls" and COPIES in self.other_topics)
 
 
@@ -58,6 +62,9 @@ SHAPES = {
         Load("replay-100", plan={"replayed_topic": REPLAYED, "replay_mb_per_s": 100}),
         Load("retention", 16, 20_000, configs={"retention.bytes": "20000000"}),
         Load("retention-1m", 16, 20_000, configs={"retention.bytes": "20000000", "segment.bytes": "1048576"}),
+        Load("retention-100", 100, 20_000, configs={"retention.bytes": "2000000", "segment.bytes": "1048576"}),
+        *(Load(name, meanwhile=name) for name in ("new-topic", "backup", "catch-up", "monitored")),
+        Load("monitored-1000", 1000, meanwhile="monitored"),
         Load("producers-200", producers=200, plan={"staggered": True}),
     )
 }

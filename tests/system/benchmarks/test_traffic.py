@@ -38,7 +38,7 @@ class TrafficTests(SynchronousTestCase):
             "--systems",
             "nebula,limit",
             "--loads",
-            "20:200:2,txn-12,changelog",
+            "20:200:2,txn-12,changelog,new-topic",
             "--rounds",
             "1",
             "--warm-up",
@@ -50,8 +50,10 @@ class TrafficTests(SynchronousTestCase):
         script = str(BENCHMARKS / "traffic.py")
         run([*with_caches, sys.executable, script, *options, "--json", str(results)], seconds=600)
         rows = json.loads(results.read_text())
-        self.assertEqual([row["system"] for row in rows], ["nebula", "limit", "nebula", "nebula"])
+        self.assertEqual([row["system"] for row in rows], ["nebula", "limit", "nebula", "nebula", "nebula"])
         self.assertTrue(all(0 < row["ack_p50_ms"] <= row["ack_p99_ms"] for row in rows), rows)
+        for row in rows:
+            self.assertTrue(row["end_to_end_p99_ms"] <= row["end_to_end_p999_ms"] <= row["end_to_end_max_ms"], row)
 
     def test_work_per_record(self) -> None:
         """If this failed, librdkafka's requests for many partitions would be handled in Python,

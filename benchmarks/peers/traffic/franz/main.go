@@ -97,6 +97,10 @@ func (results *Results) consumed(value []byte) {
 	results.measure(value, func(age int64) { results.Consumed = append(results.Consumed, age) })
 }
 
+func groupName(number int) string {
+	return fmt.Sprint("group-", number)
+}
+
 func check(err error) {
 	if err != nil {
 		log.Fatal(err)
@@ -142,7 +146,7 @@ func main() {
 	results := &Results{Acked: []int64{}, Consumed: []int64{}, every: 1 + uint64(float64(plan.Rate)*plan.Seconds/maxSamples)}
 	consume, produce := consumeKafka, produceKafka
 	if plan.Nats {
-		createQueue(plan)
+		createStream(plan)
 		consume, produce = consumeNats, produceNats
 	}
 	if plan.Share && plan.FloorTopic != "" {
@@ -154,7 +158,7 @@ func main() {
 	var assigned, produced sync.WaitGroup
 	for number := range plan.Groups * plan.Members {
 		assigned.Add(1)
-		go consume(plan, fmt.Sprint("group-", number/plan.Members), results, sync.OnceFunc(assigned.Done))
+		go consume(plan, groupName(number/plan.Members), results, sync.OnceFunc(assigned.Done))
 	}
 	assigned.Wait()
 	if plan.Backlog > 0 {

@@ -1,0 +1,83 @@
+"""Ordinary work that Nebula's nodes are given during a measurement."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import count
+from threading import Event
+from urllib.request import urlopen
+
+from peers.loads import NoFigure
+from peers.systems import NebulaServers
+
+AWAY = "n3"
+"""The node that misses the first records of `catch-up`."""
+SCRAPE_INTERVAL_S, CONSOLE_INTERVAL_S = 5, 1
+
+Disturbance = Callable[[NebulaServers, Event], None]
+"""Called on a thread after a third of the measurement. The event is set at its end."""
+
+
+def _command(servers: NebulaServers, *words: str) -> None:
+    command = [servers.python, "-c", "from nebula.cli.main import main; main()", *words, "-b", servers.nodes.bootstrap]
+    done = subprocess.run(command, cwd=servers.folder, capture_output=True, text=True)
+    if done.returncode:
+        raise NoFigure(f"nebula {' '.join(words)} failed: {done.stderr[-500:]}")
+
+
+def create_topic(servers: NebulaServers, _is_over: Event) -> None:
+    _command(servers, "topic", "create", "new", "-p", "100")
+
+
+def back_up(servers: NebulaServers, _is_over: Event) -> None:
+    _command(servers, "backup", "create", "backup")
+
+
+def catch_up(servers: NebulaServers, _is_over: Event) -> None:
+    servers.nodes.restart(AWAY)
+
+
+def monitor(servers: NebulaServers, is_over: Event) -> None:
+    """Scrape the metrics of all nodes, and reload the console's overview on one."""
+    urls = [servers.nodes._http_url(name) for name in servers.nodes.names]
+    for number in count():
+        scrapes = [] if number % (SCRAPE_INTERVAL_S // CONSOLE_INTERVAL_S) else [f"{url}/metrics" for url in urls]
+        for url in (f"{urls[0]}/api/cluster", *scrapes):
+            with urlopen(url, timeout=30) as response:
+                response.read()
+        if is_over.wait(CONSOLE_INTERVAL_S):
+            return
+
+
+DISTURBANCES: dict[str, Disturbance] = {
+    "new-topic": create_topic,
+    "backup": back_up,
+    "catch-up": catch_up,
+    "monitored": monitor,
+}
+
+
+@contextmanager
+def disturbing(name: str, servers: NebulaServers, after_s: float) -> Iterator[Callable[[str], None]]:
+    """Yield the function to call with the generator's "begin" and "end". An empty `name` disturbs nothing.
+
+    :raises NoFigure: the work has failed.
+    """
+    has_begun, is_over = Event(), Event()
+
+    def disturb() -> None:
+        has_begun.wait()
+        if name and not is_over.wait(after_s):
+            DISTURBANCES[name](servers, is_over)
+
+    with ThreadPoolExecutor(1) as thread:
+        outcome = thread.submit(disturb)
+        try:
+            yield lambda word: (has_begun if word == "begin" else is_over).set()
+        finally:
+            is_over.set()
+            has_begun.set()
+        outcome.result()
