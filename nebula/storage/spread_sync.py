@@ -6,7 +6,7 @@ large flush runs, and the pause is as long as the flush. PostgreSQL spreads its 
 Rules:
 
 1. Each segment ends with a sync of its whole file. A large one is first written back in ranges, which promises nothing
-   and consumes no error (journal rule 7). So wrong sizes can cost time, but no records.
+   and consumes no error (rule 7 of `journal.py`). So wrong sizes can cost time, but no records.
 2. One piece is in the background at a time, and the pauses are timers. Other jobs and a stop wait for one piece.
 3. The work is due within `spread_s`, and before new frames have taken the share `SPREAD` of the ring's free space.
    A piece takes all that is due, up to a limit.
@@ -55,7 +55,7 @@ class UnsyncedSegments:
         self.groups: dict[GroupID, dict[Position, SegmentFiles]] = {}
         """The bases of each log's segments."""
         self.sealed: list[File] = []
-        """Files of sealed segments, which stay open until then (journal rule 7)."""
+        """Files of sealed segments, which stay open until then (rule 7 of `journal.py`)."""
 
     def paths(self, groups: Iterable[GroupID]) -> list[str]:
         return [files.segment(base) for group in groups for base, files in self.groups.get(group, {}).items()]

@@ -46,7 +46,7 @@ class Transactor:
         if key == Api.FindCoordinator:
             address = self.world.nodes[1]
             return {"error_code": 0, "node_id": 1, "host": address.host, "port": address.port}
-        if key == Api.DescribeTransactions:
+        if key == Api.DescribeTransactions and key not in self.world.answers:
             state = "PrepareCommit" if self.world.loop.now < self.markers_at else "CompleteCommit"
             return {"transaction_states": [{"transaction_state": state}]}
         if not transactional:

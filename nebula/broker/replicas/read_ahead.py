@@ -1,5 +1,5 @@
 """ReadAhead: a thread loads old records into the page cache before they are read for a consumer, a queue or a follower,
-so that the reactor does not wait for the disk.
+so that the reactor does not wait for the disk (hot path rule 5).
 
 The thread makes one read at a time, which leaves room for the journal's syncs.
 It reports nothing: the reader reads and verifies the same bytes afterwards, and meets any error itself.

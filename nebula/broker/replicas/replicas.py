@@ -19,11 +19,11 @@ from nebula.broker.replicas.activity import Activity
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
+from nebula.broker.replicas.log_checkpoints import CHECKPOINT_BYTES, LogCheckpoints
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replica_files import FileRemoval, IncompleteLog, NewLog, ReplicaFiles
-from nebula.broker.replicas.rounds import Rounds
 from nebula.levels import STEADY_GROUPS
 from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, Voter
 from nebula.raft import Ballot, RaftNode, RaftSettings
@@ -34,8 +34,6 @@ from nebula.storage.chain import Chain
 from nebula.storage.disk import is_full
 from nebula.storage.log import SEGMENT_BYTES
 
-CHECKPOINT_BYTES = 1 << 20
-"""Bytes written between checkpoints, which cost two fsyncs each. This is roughly the most that a start has to read."""
 DORMANT_PAUSE = 1.25
 """Election timeouts that this process may pause before it doubts that it still leads its idle groups. Their followers
 wait longer than that. Steady groups with traffic elect sooner, so they are doubted after any pause of more
@@ -63,8 +61,6 @@ CLOSED_AT_ONCE = 200
 The others only stop, and are closed when their files are removed."""
 VISITED = 1000
 """Replicas per batch of `Replicas.visit`. They have not been used for a while, and each takes a few microseconds."""
-CHECKPOINTS_PER_TICK = 8
-"""The maximum number of checkpoints started per tick. They share a queue with other background work."""
 
 
 class Replicas(ReplicaListener):
@@ -113,9 +109,7 @@ class Replicas(ReplicaListener):
         self.by_name: dict[TopicPartition, Replica] = {}
         self.leading: dict[GroupID, TopicPartition] = {}
         """The partitions that are led here."""
-        self._to_save = Rounds(self.groups)
-        """Rotates checkpoints among the replicas, so that a few busy ones cannot starve the rest."""
-        self._due_saves: deque[tuple[Replica, int]] = deque()
+        self._checkpoints = LogCheckpoints(self.groups, drain)
         self._closed: dict[GroupID, Damage] = {}
         """Replicas that could not be opened or were stopped, with the reason that was logged."""
         self.without_room: set[GroupID] = set()
@@ -418,7 +412,7 @@ class Replicas(ReplicaListener):
                 replica.raft.allow_for_delay(DELAY_CREDIT * late)
         now = self._ticked = self._clock()
         self._removal.free_memory(now)
-        self._save_next()
+        self._checkpoints.begin_next()
         if self._visits:
             self._visits.popleft()()
         for replica in list(self.active.values()):
@@ -610,17 +604,9 @@ class Replicas(ReplicaListener):
             self._ballots.add_copy()
         except OSError as error:
             return self._drain.disk_failed(error)
-        due = (replica for replica in self._to_save.some() if replica.is_save_due(at_least))
-        self._due_saves.extend(
-            (replica, at_least) for replica in islice(due, CHECKPOINTS_PER_TICK - len(self._due_saves))
-        )
-        while self._due_saves and not spread:
-            self._save_next()
-
-    def _save_next(self) -> None:
-        if self._due_saves:
-            replica, at_least = self._due_saves.popleft()
-            self._drain.call_replica(replica, replica.save_soon, at_least)
+        self._checkpoints.choose(at_least)
+        if not spread:
+            self._checkpoints.begin_all()
 
     def find_chain(self, group: GroupID) -> Chain | None:
         """Return the segments of a replica with the fast path's progress; None unless it is open."""

@@ -13,8 +13,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas import replicas as of_node
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import GROUPS
+from nebula.broker.replicas.log_checkpoints import CHECKPOINT_BYTES, CHECKPOINTS_PER_TICK
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import CHECKPOINT_BYTES, CHECKPOINTS_PER_TICK, SAVED_FROM_BYTES
+from nebula.broker.replicas.replicas import SAVED_FROM_BYTES
 from nebula.model import START, InvariantBroken, NotLeading, Position, Voter
 from nebula.raft.messages import Append, AppendReply, Heartbeat, TimeoutNow, Vote
 from nebula.records import control
