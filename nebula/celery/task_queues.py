@@ -15,7 +15,7 @@ from nebula.client import Consume, NebulaClient
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.feed import FeedOptions
 from nebula.client.core.job_feed import JobConsumer, QueueFeed
-from nebula.client.core.job_scheduler import PROBE_S, JobSession, JobSlots, ScheduledFetcher
+from nebula.client.core.job_scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
 from nebula.client.host import ClientHost
 from nebula.errors.client import ClientClosed, InvalidGroup
 from nebula.records.schedules import schedule_topic
@@ -24,10 +24,6 @@ Settlement = Literal["accept", "reject", "requeue", "return"]
 """The end of a delivery. "return" is a requeue that does not count towards the delivery limit."""
 MAX_BUFFERED_S = 1.0
 """Seconds after which fetched tasks that Celery has not taken go back to the queue, for other workers."""
-FIRST_FETCH_S = 0.5
-"""The wait of a session's first fetch, in which the leader reads the group's state. Until then the queue would seem
-empty.
-"""
 
 
 def queue_length(client: NebulaClient, topic: str) -> int:

@@ -38,6 +38,7 @@ from nebula.text_files import UnclearText
 
 if TYPE_CHECKING:
     from nebula.client import Message
+    from nebula.client.core.client import GroupProtocol
     from nebula.model import TopicPartition
 
 ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
@@ -267,7 +268,7 @@ def consume(
     until: str | None,
     partitions: tuple[int, ...],
     group: str | None,
-    protocol: str,
+    protocol: GroupProtocol,
     key: str | None,
     grep: str | None,
     text: str,

@@ -3,8 +3,8 @@
 `NebulaClient` blocks and has a thread of its own. `Client` in `nebula.client.aio` is for asyncio; it uses the same
 thread. `Client` in `nebula.client.deferred` returns Deferreds and runs on any Twisted reactor. All work with Nebula and
 with Apache Kafka. `base` has their methods, once for all three, and `base_records` those of `consume`.
-`worker` runs handlers, and `letter_hook` shows dead letters to a subclass. Every type that they return is exported
-here. `nebula.errors` has their exceptions.
+`worker` runs handlers, `handler` makes one call, and `letter_hook` shows dead letters to a subclass. Every type that
+they return is exported here. `nebula.errors` has their exceptions.
 """
 
 from importlib import import_module

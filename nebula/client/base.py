@@ -12,6 +12,7 @@ from contextlib import nullcontext, suppress
 from functools import cached_property, partial, wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack
+from uuid import UUID
 
 from nebula.client.administering import Administration
 from nebula.client.base_records import BaseRecords, end_normally
@@ -106,8 +107,6 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
     """The methods of all three clients."""
 
     _host: ClientHost
-    _clock_ahead_ms = 0
-    """How far a test has advanced the broker's clock. A relative due time counts from that clock."""
 
     if not TYPE_CHECKING:
         __getattr__ = no_such_method
@@ -139,7 +138,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
     def publish(
         self,
         topic: str,
-        key: str | bytes | None = None,
+        key: str | bytes | UUID | None = None,
         value: RecordValue = REQUIRED,
         *,
         partition: int | None = None,
@@ -238,7 +237,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
     async def publish_later(
         self,
         topic: str,
-        key: str | bytes | None = None,
+        key: str | bytes | UUID | None = None,
         value: RecordValue = REQUIRED,
         *,
         partition: int | None = None,
@@ -339,7 +338,8 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
             verdict = given.verdict(self._core, record, error) if isinstance(error, Exception) else None
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
-            elif verdict is not None:
+            elif verdict is not None and isinstance(error, Exception):
+                self._host.log_failure(given.notice(record, error, None), error)
                 await self._publish_letter(verdict, record.topic)
             return verdict is not None
 

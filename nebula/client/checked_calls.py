@@ -19,7 +19,7 @@ from importlib import import_module
 from itertools import chain, repeat
 from opcode import opmap, opname
 from types import FrameType, FunctionType
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Protocol, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, suggest_argument
 from nebula.client.core.starts import Start, start_of
@@ -53,10 +53,12 @@ Check = Callable[[str, Any], Any]
 """Takes an argument's name and value, and returns the value in the form that the core uses."""
 SchemaKind = str
 """avro, json or protobuf."""
-WorkerOrder = str
-"""auto, key or partition."""
-NonNegativeSpan = float
+WorkerOrder = Literal["auto", "key", "partition"]
+TopicOrder = Literal["any", "strict"]
+NonNegativeSpan = float | timedelta
 """Seconds. Unlike a plain float, a negative number is refused instead of counting as 0."""
+Duration = float | timedelta
+"""A positive number of seconds."""
 _WAITING: set[object] = set()
 """The methods that `call` has marked."""
 SHORTEST_S = 0.001
@@ -178,7 +180,7 @@ CHECKS: dict[str, Check] = {
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context,
     "Tracing": _tracing,
     "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
-    "NonNegativeSpan": _non_negative_span,
+    "NonNegativeSpan": _non_negative_span, "Duration": _span, "TopicOrder": _one_of("any", "strict"),
 }  # fmt: skip
 """The check for each annotation. Floats are seconds."""
 

@@ -28,7 +28,7 @@ from twisted.internet.interfaces import (
 from twisted.internet.protocol import Factory, Protocol
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThreadPool
-from twisted.logger import Logger
+from twisted.logger import Logger, LogLevel
 from twisted.python.failure import Failure
 
 from nebula.client.base import BaseClient
@@ -182,7 +182,7 @@ class Client(
     Records published in one reactor turn are sent together. While the buffer (`buffer_bytes`) is full, `publish` and
     `publish_many` fail with `BufferFull` unless they have a `timeout`, and the record of `publish_later` is queued:
     await `room()` if you publish many records. The `timeout` of `consume` applies only to that call, and that of
-    `close` is `delivery_timeout` by default.
+    `close` is by default `delivery_timeout` plus the workers' `stop_timeout`.
     """
 
     def __init__(
@@ -330,7 +330,7 @@ class ReactorHost(ClientHost):
         return self._ending and consumer.endless
 
     async def shut(self, timeout: float | None) -> None:
-        patience = self.core.settings.delivery_timeout if timeout is None else timeout
+        patience = self.core.settings.delivery_timeout + self.core.stop_timeout if timeout is None else timeout
         try:
             await self.run(self.core.shut, patience)
         finally:
@@ -340,7 +340,7 @@ class ReactorHost(ClientHost):
         """Finish the work in progress. The client stays open, because twistd stops its services at the same time."""
 
         async def finish() -> None:
-            patience = STOPPED_S + max((each.options.stop_timeout for each in self.core.feeds), default=0.0)
+            patience = STOPPED_S + self.core.stop_timeout
             self._preparing = _started(self.run(self.core.prepare_for_exit, patience))
             with suppress(CancelledError):
                 await self._preparing
@@ -377,6 +377,10 @@ class ReactorHost(ClientHost):
 
     def warn(self, text: str) -> None:
         self.log.warn("{text}", text=text)
+
+    def log_failure(self, text: str, error: Exception) -> None:
+        # Without isError, trial would fail each test in which a record becomes a dead letter.
+        self.log.failure("{dead_letter}", Failure(error), LogLevel.error, dead_letter=text, isError=False)
 
     def update_clock(self) -> None:
         """Set the core's clock. Call this before any call that has a deadline: the clock stands still between turns.

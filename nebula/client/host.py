@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
 
 T = TypeVar("T")
+log = logging.getLogger("nebula.client")
 CoreCall = Callable[[float], Coroutine[Any, Any, T]]
 """Starts a coroutine of the core with a deadline."""
 
@@ -116,6 +118,10 @@ class ClientHost(ABC):
         from nebula.client.tracing import ClientTracer
 
         return ClientTracer(self.core.cluster, group)
+
+    def log_failure(self, text: str, error: Exception) -> None:
+        """Log an error of the program with its exception, which error trackers such as Sentry report."""
+        log.error("%s", text, exc_info=error)
 
     async def result_of(self, future: Future[T]) -> T:
         """Wait for a future that another thread settles. A host that must not block overrides this."""

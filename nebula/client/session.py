@@ -164,7 +164,7 @@ class ClientSession(ClientHost):
         """Close, and wait for it. Records that are not acknowledged by then fail with `ClientClosed`."""
         if self.core.cluster.closed:
             return
-        seconds = self.core.settings.timeout if timeout is None else timeout
+        seconds = self.core.settings.timeout + self.core.stop_timeout if timeout is None else timeout
         if self.thread.started:
             try:
                 self.begin_to_close(seconds).wait(seconds + GRACE)

@@ -7,39 +7,41 @@ Like `nebula.client.base`, this is written once for all three clients. The core'
 from __future__ import annotations
 
 import inspect
-import sys
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from concurrent.futures import Future
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import is_dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Unpack
+from types import UnionType
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, Unpack
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import NonNegativeSpan, WorkerOrder, call, checked
+from nebula.client.checked_calls import Duration, NonNegativeSpan, TopicOrder, WorkerOrder, call, checked
 from nebula.client.core.arguments import suggest_argument
 from nebula.client.core.backlog import WorkItem
 from nebula.client.core.building import Message, counted_deliveries, size_of
 from nebula.client.core.client import Consume
-from nebula.client.core.dead_letters import MAX_DELAY_S, PAUSE_S, Rules, is_outage, without_traceback
+from nebula.client.core.coordinated_group import is_pattern
+from nebula.client.core.dead_letters import PAUSE_S, Rules, error_text, is_outage, uses_attempt, without_traceback
 from nebula.client.core.feed import Feed, FeedOptions
+from nebula.client.core.job_feed import QueueFeed
+from nebula.client.core.job_retries import JobRetries, NextAttempt
 from nebula.client.core.letter_topics import create_letter_topic
-from nebula.client.core.settings import AtLeastOne, Span
+from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
+from nebula.client.handler import AttemptHook, Handler, WorkerFault, in_new_context, traceback_of
 from nebula.client.host import ClientHost
 from nebula.client.letter_hook import PassingLetter
 from nebula.client.options import OF_CLIENT, ConsumeArguments, reading, rules
-from nebula.client.serialization.instances import check_target
 from nebula.client.serialization.methods import SchemaMethods
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
+    DeliveryUnknown,
     InvalidArgument,
     NoSuchTopic,
     RecordTooLarge,
     TransactionMisuse,
-    UndecodableRecord,
 )
 from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
 
@@ -47,6 +49,7 @@ if TYPE_CHECKING:
     from nebula.client.core.starts import Where
     from nebula.client.tracing import ClientTracer
 
+T = TypeVar("T")
 BUFFER = 10_000
 """The default maximum of a worker's unfinished records."""
 STOP_TIMEOUT_S = 25.0
@@ -57,114 +60,23 @@ BATCH_BYTES, DEFAULT_MAX_MESSAGE_BYTES = 100, 1 << 20
 """The space for a batch's own header, and the default limit on its size."""
 TIME_LIMIT_CHECK_S = 1.0
 """The longest time between two checks of the handlers' time limits."""
-PLAIN_HANDLER = "a function that takes a record and does not yield"
-ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client"
-
-
-class WorkerFault(Exception):
-    """The worker cannot handle any record as it is configured, so the error is no reason for a dead letter.
-    It is the cause."""
+STALLED_S = 2.0
+"""Seconds without an acknowledgement of a published record after which the cluster counts as unavailable."""
+MAX_FINISHED_LATE = 1000
+"""The records that a worker remembers as finished by a thread after its time limit."""
 
 
 class HandlerReplaced(Exception):
     """A handler has ended after its time limit. Its record and its place belong to another thread or task."""
 
 
-class Handler:
-    """A program's handler, with the decoding of its argument."""
+class TimedAttempt(NamedTuple):
+    """A running call of a handler that has a time limit."""
 
-    def __init__(
-        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], host: ClientHost
-    ) -> None:
-        """:raises InvalidArgument: the function cannot be a handler.
-        Otherwise each record would fail, and become a dead letter."""
-        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-            raise invalid_argument("handler", function, PLAIN_HANDLER)
-        if host.blocks and inspect.iscoroutinefunction(function):
-            raise invalid_argument("handler", function, ASYNC_HANDLER)
-        self._with_record = into is not None and not _accepts(function, 1)
-        if not _accepts(function, 2 if self._with_record else 1):
-            raise invalid_argument(
-                "handler", function, f"a function of {'(record)' if into is None else '(value) or (value, record)'}"
-            )
-        if into is not None and not check_target(into):
-            raise invalid_argument(
-                "into", into, "a class, such as a dataclass or a pydantic model, or a union of classes"
-            )
-        self._function, self._into, self._decode, self._host = function, into, decode, host
-        if into is None and (wanted := _value_class(function)):
-            raise InvalidArgument(f"the handler takes {wanted}, but would get a record: pass into={wanted}")
-
-    async def call(self, record: Message) -> None:
-        """Call the handler, and wait for its end."""
-        if self._into is None:
-            result = self._function(record)
-        else:
-            try:
-                value = await self._decode(record, self._into)
-            except ClientError as failed:
-                if isinstance(failed, UndecodableRecord) or is_outage(failed):
-                    raise
-                raise WorkerFault from failed
-            result = self._function(value, record) if self._with_record else self._function(value)
-        await self._finish(result)
-
-    async def _finish(self, result: Any) -> None:
-        """Wait for all the work that a handler's result stands for. :raises Exception: some of it has failed."""
-        # A coroutine can return a future in turn.
-        # Some objects, such as rows of an ORM, give themselves when they are awaited.
-        while result is not None and (outcome := await self._outcome(result)) is not result:
-            result = outcome
-        # Twisted's code reports an error by returning a Failure. The other two clients do not import Twisted.
-        if (twisted := sys.modules.get("twisted.python.failure")) and isinstance(result, twisted.Failure):
-            result.raiseException()
-        for each in result if isinstance(result, list | tuple | set) else ():
-            if hasattr(each, "add_done_callback") or hasattr(each, "addBoth"):
-                await self._finish(each)
-
-    async def _outcome(self, result: Any) -> Any:
-        """Wait for a result that stands for unfinished work, and return its value.
-        Any other result is returned as it is."""
-        if inspect.isgenerator(result) or inspect.isasyncgen(result):  # a decorator has hidden that the handler yields
-            raise WorkerFault from invalid_argument("handler", self._function, PLAIN_HANDLER)
-        if not isinstance(result, Future) and not hasattr(result, "__await__"):
-            return result
-        if self._host.blocks and not isinstance(result, Future):
-            getattr(result, "close", int)()
-            raise WorkerFault from invalid_argument("handler", self._function, ASYNC_HANDLER)
-        if hasattr(result, "addBoth"):  # a Deferred gives its result only to the first of the records that share it
-            if (outcome := vars(result).get("_nebula_outcome")) is None:
-                outcome = result._nebula_outcome = []
-                result.addBoth(outcome.append)
-            await result
-            return outcome[0]
-        try:
-            return await (self._host.result_of(result) if isinstance(result, Future) else result)
-        except BaseException as error:
-            if self._host.is_foreign_cancellation(error):
-                raise RuntimeError("the handler awaited something that was cancelled") from error
-            raise
-
-
-def _value_class(function: Callable[..., Any]) -> str:
-    """The name of the dataclass or pydantic model with which a function's first parameter is annotated;
-    empty if there is none."""
-    with suppress(Exception):  # evaluating an annotation can raise anything
-        first, *_others = inspect.signature(function, eval_str=True, follow_wrapped=False).parameters.values()
-        cls = first.annotation
-        if (is_dataclass(cls) or hasattr(cls, "model_validate")) and not issubclass(Message, cls):
-            return str(cls.__name__)
-    return ""
-
-
-def _accepts(function: Callable[..., Any], arguments: int) -> bool:
-    try:
-        inspect.signature(function).bind(*[None] * arguments)
-    except TypeError:
-        return False
-    except ValueError:  # a built-in function without a signature
-        pass
-    return True
+    deadline: float
+    call: Coroutine[Any, Any, None]
+    thread: int | None
+    """The thread that the call blocks; None if it is awaited."""
 
 
 def _check_names(more: Iterable[str]) -> None:
@@ -188,8 +100,9 @@ def _event_of(deferred: Any) -> threading.Event:
     return fired
 
 
-def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> FeedOptions:
-    """Validate how the arguments of `run` fit together."""
+def feed_options(given: Consume, options: FeedOptions, stop: Any) -> FeedOptions:
+    """Validate how the arguments of `run` fit together, and complete the options."""
+    order = options.order
     if not given.auto_commit:
         raise invalid_argument(
             "auto_commit", False, "omitted: a worker commits the records that its handler has finished"
@@ -202,7 +115,27 @@ def feed_options(given: Consume, order: str | None, stop: Any, **more: Any) -> F
         raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
     if order == "auto":
         order = None if given.protocol == "share" else "key"
-    return FeedOptions(order=order, must_stop=bool if stop is None else stop.is_set, **more)
+    return options._replace(order=order, must_stop=bool if stop is None else stop.is_set)
+
+
+def topic_ranks(topics: Sequence[str], topic_order: str) -> dict[str, int] | None:
+    """Each topic's place in a strict order; None without one."""
+    if topic_order != "strict":
+        return None
+    if any(map(is_pattern, topics)):
+        raise invalid_argument("topic", topics, "names without patterns, for topic_order='strict'")
+    return {name: rank for rank, name in enumerate(dict.fromkeys(topics))}
+
+
+def failure_rules(given: Rules, topics: Sequence[str]) -> Rules:
+    """Validate how the arguments of `run` for retries and dead letters fit together."""
+    if given.topic in topics:
+        raise invalid_argument("dead_letter_topic", given.topic, "a topic that this worker does not read")
+    if given.topic is not None and (given.topic in RESERVED_TOPIC_NAMES or not TOPIC_NAME.fullmatch(given.topic)):
+        raise invalid_argument("dead_letter_topic", given.topic, "a topic's name: letters, digits, '.', '_' and '-'")
+    if given.retry_for is not None and not given.pause:
+        raise invalid_argument("pause", 0, "more than 0 with retry_for, or the pauses would never grow")
+    return given
 
 
 class HandlerPool:
@@ -234,11 +167,13 @@ class HandlerPool:
         self._time_limit = time_limit
         self._cancels: dict[object, Callable[[], object]] = {}
         """For each thread or task, by a token of its own, the function that cancels it."""
-        self._deadlines: dict[tuple[object, WorkItem], float] = {}
-        """With a time limit: the deadline of each running handler, by its token and record.
+        self._timed: dict[tuple[object, WorkItem], TimedAttempt] = {}
+        """With a time limit: each running handler, by its token and record.
 
         The caller that removes one settles its record.
         """
+        self._finished_late = OrderedDict[tuple[Any, ...], bool]()
+        """The topic, partition, offset and timestamp of each record that a thread has finished after its time limit."""
 
     async def run(self, topics: Sequence[str], given: Consume, options: FeedOptions) -> None:
         """Handle records until the worker is stopped. Cancelling, or Ctrl-C, stops it in order too."""
@@ -274,36 +209,49 @@ class HandlerPool:
         with suppress(ClientClosed):
             self._host.schedule(self._feed.stop, error)
 
-    def _start(self, overdue: WorkItem | None = None) -> None:
+    def _start(self, overdue: tuple[WorkItem, Exception] | None = None) -> None:
         token = object()
         self._cancels[token] = self._host.start(self._work(token, overdue))
 
     async def _enforce_time_limit(self, seconds: float) -> None:
         """Replace each thread or task whose handler has run for too long."""
-        while not self._feed.over:
-            await self._host.sleep(min(seconds / 10, TIME_LIMIT_CHECK_S))
-            for (token, item), deadline in self._deadlines.copy().items():
-                if self._host.now() >= deadline and self._deadlines.pop((token, item), 0.0):
-                    self._cancels.pop(token, int)()
-                    self._start(item)
+        host = self._host
 
-    async def _work(self, token: object, overdue: WorkItem | None) -> None:
-        """Handle one record after the other. `overdue` is the record of the thread or task that this one replaces."""
+        async def is_stalled(_deadline: float) -> bool:
+            return host.core.producer.is_stalled(min(seconds / 2, STALLED_S))
+
+        while not self._feed.over:
+            await host.sleep(min(seconds / 10, TIME_LIMIT_CHECK_S))
+            if not (late := {key: each for key, each in self._timed.copy().items() if host.now() >= each.deadline}):
+                continue
+            text = f"the handler has exceeded time_limit={seconds:g}"
+            try:
+                in_outage = await host.run(is_stalled, MAX_TIMEOUT_S)
+            except ClientClosed:
+                return
+            for (token, item), attempt in late.items():
+                error = DeliveryUnknown(f"{text} while publishing was stalled") if in_outage else TimeoutError(text)
+                error.__traceback__ = traceback_of(attempt.call, attempt.thread)
+                if self._timed.get((token, item)) is attempt and self._timed.pop((token, item), None) is not None:
+                    self._cancels.pop(token, int)()
+                    self._start((item, error))
+
+    async def _work(self, token: object, overdue: tuple[WorkItem, Exception] | None) -> None:
+        """Handle one record after the other.
+        `overdue` is the record of the thread or task that this one replaces, with its error."""
         feed, backlog, count = self._feed, self._feed.backlog, 0
         attempt = self._attempt if self._tracer is None else partial(self._traced_attempt, self._tracer)
         while not feed.over:
-            item = overdue or backlog.take()
+            item = backlog.take() if overdue is None else overdue[0]
             if item is None:
                 await self._in_core(feed.wait)
                 continue
             try:
                 if overdue is not None:
-                    overdue = None
-                    await self._handle_error(
-                        item, TimeoutError(f"the handler has exceeded time_limit={self._time_limit:g}")
-                    )
+                    timeout, overdue = overdue[1], None
+                    await self._handle_error(item, timeout)
                 elif feed.may_start(item, self._host.now()):
-                    await attempt(token, item)
+                    await in_new_context(attempt(token, item))
                 else:
                     item.started = False
                     backlog.settle(item, finished=False)
@@ -319,64 +267,118 @@ class HandlerPool:
                 await self._host.sleep(0)
 
     async def _traced_attempt(self, tracer: ClientTracer, token: object, item: WorkItem) -> None:
-        with tracer.processing(item.record):
+        with tracer.processing(item.job):
             await self._attempt(token, item)
 
     async def _attempt(self, token: object, item: WorkItem) -> None:
         """Call the handler once, and settle or pause the record. An error that this raises stops the worker."""
-        record, group = item.record, self._feed.consumer.coordinator.group
-        if self._time_limit is not None:
-            self._deadlines[token, item] = self._host.now() + self._time_limit
+        if item.job.topic not in self._topics and self._skip_foreign(item):
+            return
         try:
-            try:
-                # A pattern can match the dead letter topic too. A letter would be set aside again, without end.
-                if record.topic in self._topics or not self._rules.is_own_letter(record, group):
-                    await self._handler.call(record)
-            finally:
-                if self._time_limit is not None and not self._deadlines.pop((token, item), 0.0):
-                    raise HandlerReplaced
-        except (WorkerFault, HandlerReplaced):
+            if self._time_limit is None:
+                await self._handler.call(item.job)
+            elif not self._finished_late.pop(item.job[:4], False):
+                await self._call_with_limit(token, item, self._time_limit)
+        except HandlerReplaced:
             raise
         except Exception as error:
             if self._tracer is not None:
                 self._tracer.handler_failed(error)
             await self._handle_error(item, error)
-        except BaseException:
-            if not self._feed.stopping and not self._host.is_task_cancelled():
+        except BaseException as error:
+            if not (isinstance(error, WorkerFault) or self._feed.stopping or self._host.is_task_cancelled()):
                 item.delay = 0.0  # it is the record's own failure, such as a call of sys.exit
             raise
         else:
             self._feed.backlog.settle(item)
 
+    def _skip_foreign(self, item: WorkItem) -> bool:
+        """Dispose of a record from a topic that the program has not named, and return True, if it is not for the
+        handler.
+        """
+        feed = self._feed
+        if item.history is not None and item.job.topic != item.record.topic:  # the group has several kinds of workers
+            self._call_retries(JobRetries.pass_on, item)
+        elif self._rules.is_own_letter(item.job, feed.consumer.coordinator.group):
+            feed.backlog.settle(item)  # a pattern has matched it. It would be set aside again, without end
+        else:
+            return False
+        return True
+
+    def _call_retries(self, method: Callable[..., None], *arguments: Any) -> None:
+        assert isinstance(self._feed, QueueFeed)
+        with suppress(ClientClosed):
+            self._host.schedule(method, self._feed.retries, *arguments)
+
+    async def _call_with_limit(self, token: object, item: WorkItem, seconds: float) -> None:
+        """:raises HandlerReplaced: the time limit has expired."""
+        host, call, has_returned = self._host, self._handler.call(item.job), False
+        self._timed[token, item] = TimedAttempt(
+            host.now() + seconds, call, threading.get_ident() if host.blocks else None
+        )
+        try:
+            await call
+            has_returned = True
+        finally:
+            if not self._timed.pop((token, item), None):
+                if has_returned and host.blocks:
+                    self._note_finished_late(item.job, seconds)
+                raise HandlerReplaced
+
+    def _note_finished_late(self, job: Message, seconds: float) -> None:
+        """Let the work of a thread count although it has taken too long, if the record is still to be retried here."""
+        self._host.core.cluster.environment.warn(
+            f"the handler of {job.topic}-{job.partition}, offset {job.offset} has finished after its time_limit="
+            f"{seconds:g}. A thread cannot be cancelled, so raise the limit if the record was not meant to be retried"
+        )
+        self._finished_late[job[:4]] = True
+        if len(self._finished_late) > MAX_FINISHED_LATE:
+            self._finished_late.popitem(last=False)
+
     async def _handle_error(self, item: WorkItem, error: Exception) -> None:
         if self._feed.over or not (self._rules.handles(error) or is_outage(error)):
             item.delay = 0.0  # it is the record's own failure
             raise error
-        await self._failed(item, error)
+        if self._finished_late.pop(item.job[:4], False):
+            self._feed.backlog.settle(item)
+        elif is_outage(error):  # it says nothing about the record, so it uses up no attempt
+            item.outages += 1
+            pause = self._rules.backoff(item.outages)
+            self._host.core.cluster.environment.warn(self._rules.notice(item.job, error, pause))
+            self._pause(item, pause)
+        else:
+            await self._failed(item, error)
+
+    def _pause(self, item: WorkItem, seconds: float) -> None:
+        self._feed.backlog.pause(item)
+        with suppress(ClientClosed):
+            self._host.schedule(self._feed.retry, item, seconds)
 
     async def _failed(self, item: WorkItem, error: Exception) -> None:
-        feed, rules, record = self._feed, self._rules, item.record
-        limit, environment = feed.delivery_limit, self._host.core.cluster.environment
-        if is_outage(error):  # it says nothing about the record, so it uses up no attempt
-            item.outages += 1
-            pause: float | None = rules.backoff(item.outages)
-        else:
-            item.failures += 1
-            attempts = item.failures + (counted_deliveries(record) - 1 if limit else 0)
-            pause = None if 0 < limit <= attempts else rules.next_pause(attempts, error)
-            if 0 < limit <= attempts < (rules.tries or 0):
-                environment.warn(f"tries={rules.tries} is limited by the group's share.delivery.count.limit of {limit}")
-        environment.warn(rules.notice(record, error, pause))
+        """Retry a record, or make it a dead letter."""
+        feed, rules, job, now = self._feed, self._rules, item.job, self._host.now()
+        limit, environment, counts = feed.delivery_limit, self._host.core.cluster.environment, uses_attempt(error)
+        item.failures += counts
+        if counts and item.failing_since is None:
+            item.failing_since = now
+        attempts = item.failures + (counted_deliveries(job) - 1 if limit else 0)
+        elapsed = 0.0 if item.failing_since is None else now - item.failing_since
+        pause = rules.next_pause(attempts, error, elapsed, environment.random(), limit)
         if pause is None:
-            letter = rules.letter(record, error, feed.consumer.coordinator.group)
-            feed.backlog.settle(item, finished=await self._published(letter, record.topic))
-        elif limit and not is_outage(error) and pause <= MAX_DELAY_S:
-            item.delay = pause
-            feed.backlog.settle(item, finished=False)
+            self._host.log_failure(rules.notice(job, error, None), error)
+            letter = rules.letter(job, error, feed.consumer.coordinator.group)
+            feed.backlog.settle(item, finished=await self._published(letter, job.topic))
+            return
+        if counts:
+            elapsed += pause
+            environment.warn(rules.notice(job, error, pause))
+        elif item.failing_since is not None:
+            item.failing_since += pause
+        if isinstance(feed, QueueFeed):
+            attempt = NextAttempt(pause, attempts, elapsed, error_text(error), counts)
+            self._call_retries(JobRetries.postpone, item, attempt)
         else:
-            feed.backlog.pause(item)
-            with suppress(ClientClosed):
-                self._host.schedule(feed.retry, item, pause)
+            self._pause(item, pause)
 
     async def _published(self, letter: dict[str, Any], source: str) -> bool:
         """Publish a dead letter, through any outage. False: the worker is over.
@@ -403,6 +405,9 @@ class HandlerPool:
 
 class WorkerMethods(SchemaMethods):
     """The part of `nebula.client.base.BaseClient` that runs handlers."""
+
+    _clock_ahead_ms = 0
+    """How far a test has advanced the broker's clock. A relative due time counts from that clock."""
 
     async def _publish_letter(self, letter: dict[str, Any], source: str) -> None:
         """Publish a dead letter, without its traceback if that does not fit. A refusal would abort a transaction, so it
@@ -455,23 +460,27 @@ class WorkerMethods(SchemaMethods):
     @call
     async def run(
         self,
-        handler: Callable[..., Any],
+        handler: Callable[[T], object] | Callable[[T, Message], object],
         topic: str | Sequence[str],
         *,
         group: str,
         concurrency: AtLeastOne = 1,
         order: WorkerOrder | None = "auto",
-        into: Any = None,
+        topic_order: TopicOrder = "any",
+        into: type[T] | UnionType | None = None,
         offset: Where = "earliest",
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
         tries: AtLeastOne | None = None,
+        retry_for: Duration | None = None,
         pause: NonNegativeSpan = PAUSE_S,
+        max_pause: Duration | None = None,
         dead_letter_topic: str | None = None,
         buffer: AtLeastOne = BUFFER,
         stop: Any = None,
         stop_timeout: NonNegativeSpan = STOP_TIMEOUT_S,
         timeout: NonNegativeSpan | None = None,
-        time_limit: Span | None = None,
+        time_limit: Duration | None = None,
+        around_attempt: AttemptHook | None = None,
         **more: Unpack[ConsumeArguments],
     ) -> None:
         """Call a handler for each record of a consumer group or, with ``protocol="share"``, for each job of a queue,
@@ -479,7 +488,7 @@ class WorkerMethods(SchemaMethods):
 
         ::
 
-            client.run(bill, "orders", group="billing", concurrency=32, into=Order)
+            client.run(bill, "orders", group="billing", concurrency=32, into=Order, retry_for=timedelta(hours=6))
 
         A record is committed when its handler has returned. If the handler raises, the record is retried and then
         dead-lettered, by the rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait
@@ -490,10 +499,14 @@ class WorkerMethods(SchemaMethods):
         :param concurrency: the maximum number of handlers that run at the same time.
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
             "auto" is "key" in a consumer group, and None in a queue.
+        :param topic_order: with "strict", a topic's records start only while the topics before it have none.
         :param into: the class of the values, as for `decode`.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
         :param tries: the number of attempts, whatever the error.
-        :param pause: seconds before the second attempt; doubled before each further one while it is below 30 s.
+        :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
+        :param pause: seconds before the second attempt; doubled before each further one.
+        :param max_pause: the longest pause; by default 30 s, or five minutes with `retry_for`. With either argument,
+            each pause is shortened by a random part of up to half.
         :param dead_letter_topic: by default the record's topic plus "-dead".
         :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
         :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
@@ -501,21 +514,16 @@ class WorkerMethods(SchemaMethods):
         :param timeout: stop after this many seconds without a record; None: never.
         :param time_limit: the seconds after which an attempt fails with TimeoutError. A task is cancelled; a thread
             runs on, and is replaced.
+        :param around_attempt: takes a record, and returns the context manager in which its attempt runs.
         :param more: as for `consume`: protocol, assignors, instance, reset …
         """
         _check_names(more)
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
-        limits = {"concurrency": concurrency, "buffer": buffer, "stop_timeout": stop_timeout, "idle_timeout": timeout}
-        options = feed_options(given, order, stop, **limits)
-        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host)
-        failures = rules(dead_letter_topic, errors, tries, pause)
-        if dead_letter_topic in list(topic):
-            raise invalid_argument("dead_letter_topic", dead_letter_topic, "a topic that this worker does not read")
-        if dead_letter_topic is not None and (
-            dead_letter_topic in RESERVED_TOPIC_NAMES or not TOPIC_NAME.fullmatch(dead_letter_topic)
-        ):
-            raise invalid_argument(
-                "dead_letter_topic", dead_letter_topic, "a topic's name: letters, digits, '.', '_' and '-'"
-            )
-        publish = self._publish_letter
-        await HandlerPool(host, decoding, failures, publish, host.tracer(group), time_limit).run(topic, given, options)
+        options = feed_options(given, FeedOptions(concurrency, order, buffer, checked(stop_timeout)), stop)
+        options = options._replace(idle_timeout=checked(timeout), ranks=topic_ranks(topic, topic_order))
+        options = options._replace(retries_are_timed=retry_for is not None, clock_ahead_ms=lambda: self._clock_ahead_ms)
+        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host, around_attempt)
+        failures = rules(dead_letter_topic, errors, tries, checked(pause))
+        failures = failure_rules(failures._replace(retry_for=checked(retry_for), max_pause=checked(max_pause)), topic)
+        pool = HandlerPool(host, decoding, failures, self._publish_letter, host.tracer(group), checked(time_limit))
+        await pool.run(topic, given, options)

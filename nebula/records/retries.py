@@ -11,11 +11,19 @@ A retry has the job's key, value and headers, and then the following headers. Nu
     retry.elapsed       the milliseconds from its first failure until this retry was due
     retry.due           when this retry was due, in milliseconds since 1970
     retry.error         the last error
+
+A job's own header whose name begins with `retry.` or `nebula.` gets the prefix `retry.header.`, so that neither the
+broker nor a worker interprets it.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import NamedTuple
+
 from nebula.records.letters import topic_name_part
+from nebula.records.record import HeaderPair
 from nebula.records.schedules import MAX_TARGET_LENGTH
 
 PREFIX = "retry."
@@ -23,8 +31,60 @@ PREFIX = "retry."
 TOPIC, PARTITION, OFFSET, TIMESTAMP = "retry.topic", "retry.partition", "retry.offset", "retry.timestamp"
 ATTEMPTS, DELIVERIES, ELAPSED, DUE = "retry.attempts", "retry.deliveries", "retry.elapsed", "retry.due"
 ERROR = "retry.error"
+HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DUE, ERROR
+"""The header of each field of `RetryState`."""
+RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
 
 
 def retry_topic(group: str) -> str:
     """The name of the topic in which a share group's retries arrive when they are due."""
     return PREFIX + topic_name_part(group, MAX_TARGET_LENGTH - len(PREFIX))
+
+
+class RetryState(NamedTuple):
+    """The history of a job that comes from the retry topic."""
+
+    topic: str
+    partition: int
+    offset: int
+    timestamp: int
+    attempts: int
+    deliveries: int
+    elapsed_ms: int
+    due_ms: int
+    error: str
+
+    def headers(self, of_job: Sequence[HeaderPair]) -> list[HeaderPair]:
+        """The headers of the retry of a job that has the headers `of_job`."""
+        kept = [(ESCAPED + name if name.startswith(RESERVED) else name, value) for name, value in of_job]
+        fields = (str(each).encode(errors="backslashreplace") for each in self)
+        return [*kept, *zip(HEADERS, fields, strict=True)]
+
+    @classmethod
+    def of(cls, headers: Sequence[HeaderPair]) -> RetryState | None:
+        """Decode the headers of a record in a retry topic. None: it is an ordinary job, which was published there."""
+        found = dict(headers)
+        try:
+            topic, *numbers, error = ((found[name] or b"").decode(errors="replace") for name in HEADERS)
+            partition, offset, timestamp, attempts, deliveries, elapsed_ms, due_ms = map(int, numbers)
+        except (KeyError, ValueError):
+            return None
+        if not all(0 <= each < 1 << 63 for each in (partition, offset, attempts, deliveries, elapsed_ms, due_ms)):
+            return None
+        return cls(topic, partition, offset, timestamp, attempts, deliveries, elapsed_ms, due_ms, error)
+
+
+def job_headers(headers: Sequence[HeaderPair]) -> tuple[HeaderPair, ...]:
+    """The job's own headers among those of its retry."""
+    own = (each for each in headers if each[0].startswith(ESCAPED) or not each[0].startswith(RESERVED))
+    return tuple((name.removeprefix(ESCAPED), value) for name, value in own)
+
+
+def retry_id(job: RetryState, key: bytes | None, value: bytes | None) -> str:
+    """The ID of a job's schedule. All its retries have the same, so a job that has run twice still waits once.
+
+    The digest tells it from another job at the same offset, in a topic that was restored or created again.
+    """
+    digest = blake2b(repr((job.topic, job.timestamp, key, len(value or b""))).encode(), digest_size=8)
+    digest.update(value or b"")
+    return f"{job.topic[:150]}-{job.partition}-{job.offset}-{digest.hexdigest()}"

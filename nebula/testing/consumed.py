@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from nebula.client import NebulaClient
 from nebula.errors import ClientError, InvalidGroup
+from nebula.records.retries import retry_topic
+from nebula.records.schedules import schedule_topic
 from nebula.testing.faults.named import is_number
 
 Offsets = Mapping[tuple[str, int], int]
@@ -62,10 +64,17 @@ def _check_arguments(group: str, topics: Sequence[str], timeout: float) -> None:
         raise ValueError(f"wait_until_consumed: timeout must be a number of seconds, 0 or more, not {timeout!r}")
 
 
+def _retry_offsets(client: NebulaClient, topic: str) -> dict[int, tuple[int, int]]:
+    """The offsets of a queue's retry topic; empty if no worker has set that up."""
+    return client.offsets(topic) if schedule_topic(topic) in client.topics(internal=True) else {}
+
+
 def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned: Offsets, every: bool) -> list[str]:
     """The group's state, and the first partition with records left or `every` one. Empty if there is none."""
     info = client.describe_group(group)
     state = f"The group is {info.state}, and has {len(info.members)} member{'s' * (len(info.members) != 1)}."
+    retries = retry_topic(group)
+    arrived = _retry_offsets(client, retries) if info.protocol == "share" else None
     rows = {(row.topic, row.partition): row for row in client.group_lag(group)}
     if not rows and not topics and not abandoned:
         return [state, "It has no partitions and no offsets."]
@@ -86,6 +95,10 @@ def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned:
             lines.append(f"{topic}-{partition}: {where}, and the partition ends at {end}.")
             if not every:
                 return [state, *lines]
+    if not lines and arrived is not None and (now := _retry_offsets(client, retries)):
+        pending = client.schedules(retries, limit=0)[0].pending
+        if pending != 0 or not arrived == now == client.offsets(retries):  # a retry may have arrived meanwhile
+            lines = [f"Failed jobs wait for a retry in {retries}. `advance` makes them due."]
     if not lines:  # or the test would miss the output of a transaction whose offsets are already visible
         ending = [each.name for each in client.open_transactions() if each.state.startswith("Prepare")]
         lines = [f"The transaction of {name} is still ending." for name in ending]

@@ -68,6 +68,17 @@ class ExitTests(SynchronousTestCase):
         self.core.publisher.publish("stars", self.core.producer.prepared(None, "v"), target)
         return target.future
 
+    def test_close_waits_for_the_stop_timeout(self):
+        """If this failed, leaving a client's block would interrupt handlers that `stop_timeout` gives more time."""
+        self.start()
+        Coordinator(self.world)
+        options, waits = FeedOptions(1, None, 1, stop_timeout=120), []
+        self.world.result(self.core.loop.spawn(self.core.feed(["stars"], 60, Consume(group="g"), options)))
+        begin = self.session.begin_to_close
+        self.patch(self.session, "begin_to_close", lambda seconds: waits.append(seconds) or begin(seconds))
+        self.session.close(None)
+        self.assertEqual(waits, [120 + self.core.settings.timeout])
+
     def test_records_are_sent_before_the_end(self):
         """If this failed, a program's last records would be lost, or SIGTERM would give the exit status 0."""
         for end in (session._end, lambda: self.session.close(None), lambda: session._stopped(signal.SIGTERM, None)):

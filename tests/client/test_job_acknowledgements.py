@@ -48,12 +48,11 @@ class HandlerOutcomeTests(QueueCase):
 
     def test_last_attempt_becomes_a_dead_letter(self):
         """If this failed, earlier deliveries or the group's limit would not count."""
-        for deliveries, tries, warnings in ((5, None, 0), (2, 2, 0), (5, 5, 0), (5, 6, 1)):
+        for deliveries, tries in ((5, None), (2, 2), (5, 5)):
             self.begin()
             self.work(deliveries, tries=tries)
             self.handler.fail(0, OSError())
             self.assertEqual((self.acknowledged(), self.values("stars-dead")), ([(0, ACCEPT, {})], [b"0"]))
-            self.assertEqual(self.warnings("is limited by"), warnings)
 
     def test_refused_dead_letter_releases_the_job(self):
         """If this failed, a job would be accepted without its dead letter."""

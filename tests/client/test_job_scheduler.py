@@ -16,6 +16,7 @@ class RecordingFetcher:
 
     def __init__(self, *had_jobs):
         self.closed, self.is_idle, self.active, self.fetches = False, True, {}, []
+        self.waiting = set()
         self.readable = [JobSession(self, leader) for leader in range(len(had_jobs))]
         for session, value in zip(self.readable, had_jobs, strict=True):
             session.had_jobs = value

@@ -21,7 +21,9 @@ NEEDS = ("node",)
 
 FORMS = """
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import assert_type
+from uuid import uuid4
 
 from twisted.internet.defer import Deferred
 
@@ -40,6 +42,26 @@ def blocking(client: NebulaClient, record: Message) -> None:
     assert_type(record.json(Order), Order)
     client.publish("t", 5, "v")  # wrong
     NebulaClient(timout=5)  # wrong
+
+
+def bill(order: Order) -> None: ...
+def bill_or_delete(order: Order | None, record: Message) -> None: ...
+def mail(address: str) -> None: ...
+def show(record: Message) -> None: ...
+
+
+def workers(client: NebulaClient) -> None:
+    client.publish("t", uuid4(), "v")
+    client.run(bill, "t", group="g", into=Order, retry_for=timedelta(hours=6), time_limit=timedelta(minutes=1))
+    client.run(bill_or_delete, "t", group="g", into=Order)
+    client.run(bill, "t", group="g", into=Order | None)
+    client.run(lambda order: order.cents, "t", group="g", into=Order)
+    client.run(lambda record: record.value, "t", group="g")
+    client.run(show, "t", group="g", protocol="share")
+    client.run(mail, "t", group="g", into=Order)  # wrong
+    client.run(show, "t", group="g", into=Order)  # wrong
+    client.run(show, "t", group="g", protocol="shared")  # wrong
+    client.run(show, "t", group="g", order="keys")  # wrong
 
 
 async def awaited(client: aio.Client) -> None:

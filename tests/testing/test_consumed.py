@@ -29,7 +29,7 @@ class GroupClient:
     def describe_group(self, _group):
         if self._error:
             raise self._error
-        return SimpleNamespace(state="Stable", members=[])
+        return SimpleNamespace(protocol="classic", state="Stable", members=[])
 
 
 class WaitTests(SynchronousTestCase):

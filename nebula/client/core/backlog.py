@@ -20,6 +20,7 @@ from typing import Any
 
 from nebula.client.core.building import Message
 from nebula.client.core.loop import HostLock
+from nebula.records.retries import RetryState
 
 
 class WorkItem:
@@ -28,8 +29,11 @@ class WorkItem:
     __slots__ = (
         "delay",
         "dropped",
+        "failing_since",
         "failures",
         "finished",
+        "history",
+        "job",
         "key",
         "number",
         "outages",
@@ -42,18 +46,24 @@ class WorkItem:
 
     def __init__(self, record: Message, source: Any, key: Hashable) -> None:
         self.record = record
+        self.job = record
+        """The record for the handler. For a record of a retry topic, that is the original one."""
+        self.history: RetryState | None = None
+        """The earlier attempts of a job that comes from a retry topic."""
         self.source = source
         """The state of its partition, which only the core uses."""
         self.key = key
         """The ordering key; None if the record is independent of all others."""
         self.number = 0
-        """Its place in the order of arrival."""
+        """Its place in the order of starts: `Backlog.add` adds its place in the order of arrival."""
         self.started = False
         self.finished = False
         self.dropped = False
         """Whether it is given up to another member while it runs. It is then not retried here."""
         self.failures = 0
         """The failed attempts in this worker that count against the record."""
+        self.failing_since: float | None = None
+        """The time of its first failure, on the core's clock. Postponing the record moves it."""
         self.outages = 0
         """The attempts that failed because the cluster was unavailable."""
         self.delay: float | None = None
@@ -97,7 +107,8 @@ class Backlog:
         blocked = self._blocked
         with self._lock:
             for item in items:
-                self._count = item.number = self._count + 1
+                self._count += 1
+                item.number += self._count
                 key = item.key
                 if key is None or key not in blocked:
                     if key is not None:

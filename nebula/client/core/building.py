@@ -9,6 +9,7 @@ from dataclasses import is_dataclass
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar, overload
+from uuid import UUID
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.serialization.instances import instance_of, parsed_json
@@ -49,7 +50,7 @@ str is stored as UTF-8, bytes unchanged, None as null, and the rest as JSON."""
 
 
 def encoded(thing: Any, what: str) -> bytes | None:
-    """A key, value or header as bytes: str becomes UTF-8, None stays None,
+    """A key, value or header as bytes: str becomes UTF-8, None stays None, a UUID as key or header becomes its text,
     and a value that is a dict or list becomes JSON.
 
     :raises InvalidRecord: it has another type.
@@ -63,12 +64,14 @@ def encoded(thing: Any, what: str) -> bytes | None:
             raise InvalidRecord(f"a {what} cannot be encoded as UTF-8: {bad}") from None
     if isinstance(thing, bytes | bytearray | memoryview):
         return bytes(thing)
+    if what != "value" and isinstance(thing, UUID):
+        return str(thing).encode()
     if what == "value" and (isinstance(thing, Mapping | list) or has_fields(thing)):
         return _as_json(thing)
     hint = (
         "; a value that is a dict or list is stored as JSON, as is a dataclass or a pydantic model"
         if what == "value"
-        else "; use str, bytes or None"
+        else "; use str, bytes, a UUID or None"
     )
     raise InvalidRecord(f"a {what} has the unsupported type {type(thing).__name__}{hint}")
 

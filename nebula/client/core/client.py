@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from nebula.client._compat import CONSUME_LAYOUTS, reads_old_pickles, unpacked_as
 from nebula.client.core.acls import AclCalls
@@ -21,6 +21,7 @@ from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.group import LAST_COMMIT, GroupConsumer, RebalanceListener
 from nebula.client.core.groups import GroupCalls
 from nebula.client.core.job_feed import JobConsumer, QueueFeed
+from nebula.client.core.job_retries import JobRetries, RetryTopic
 from nebula.client.core.job_scheduler import JobScheduler
 from nebula.client.core.loop import Loop
 from nebula.client.core.network import Address, Environment, Network
@@ -43,7 +44,7 @@ from nebula.model import NebulaError, TopicPartition
 
 NOTICE_S = 1.0
 """Seconds after which a consumer logs that it is waiting for its topic."""
-GroupProtocol = str
+GroupProtocol = Literal["classic", "consumer", "share"]
 """The group protocol: classic, consumer or share."""
 
 TRANSACTION_GRACE_S, TRANSACTION_POLL_S = 3.0, 0.02
@@ -191,6 +192,11 @@ class Core:
         """The feeds of the workers that are running. May be called in any thread."""
         return [each for each in self._feeds if not each.over]
 
+    @property
+    def stop_timeout(self) -> float:
+        """The longest time for which one of the workers may wait for its handlers when it is stopped."""
+        return max((each.options.stop_timeout for each in self.feeds if each.options.slots is None), default=0.0)
+
     def deadline(self, timeout: float | None) -> float:
         """The deadline of a call that begins now."""
         return self.loop.now + (self.settings.timeout if timeout is None else timeout)
@@ -241,6 +247,9 @@ class Core:
             if isinstance(consumer, JobConsumer)
             else GroupFeed(self.cluster, consumer, options)
         )
+        if isinstance(made, QueueFeed) and isinstance(consumer, JobConsumer) and options.clock_ahead_ms is not None:
+            topic = RetryTopic(self.cluster, self.publisher, consumer)
+            made.retries = JobRetries(made, self.cluster, topic, options.clock_ahead_ms)
         self._feeds = [*self.feeds, made]
         self.loop.background(self._warn_of_missing(topics))
         return made

@@ -11,6 +11,7 @@ The member converges on its assignment in steps, while heartbeats continue and t
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from shlex import quote
 from typing import Any, NamedTuple
 
 from nebula.client.core.apis import GROUP_HEARTBEAT, METADATA
@@ -39,6 +40,8 @@ LEAVING_S = 3.0
 """The maximum wait for a response when leaving."""
 WITH_PATTERNS = 1
 """The first version of the heartbeat that has regular expressions."""
+OTHER_KIND = " is not a "
+"""Part of the message with which Nebula and Kafka refuse a member whose group is of another kind."""
 OLD_BROKER = "the brokers do not support this group protocol. Omit protocol=…"
 
 
@@ -94,18 +97,23 @@ class CoordinatedMembership:
         """The group does not know this member any more. The next heartbeat joins again."""
         self.generation, self._whole, self._heard_of = JOINS, True, False
 
+    def add_topic(self, topic: str) -> None:
+        """Subscribe to one more topic with the next heartbeat."""
+        if topic not in self.topics:
+            self.topics, self._whole = sorted([*self.topics, topic]), True
+
     async def beat(self, owned: Iterable[IdentifiedPartition] | None) -> frozenset[IdentifiedPartition] | None:
         """Send a heartbeat, which joins the group if necessary. Returns the new assignment, or None if it is unchanged.
 
         :param owned: the partitions that the member reads now; None if they are unchanged.
         :raises ClientError: the member was removed or refused, or the coordinator does not respond.
         """
-        joins, whole = not self.joined, self._whole
+        joins, whole, topics = not self.joined, self._whole, self.topics
         self._whole = self._heard_of = True
         body = {
             **self._identity(self.generation),
             "rebalance_timeout_ms": int(self._cluster.settings.rebalance_timeout * 1000) if whole else -1,
-            "subscribed_topic_names": self.topics if whole else None,
+            "subscribed_topic_names": topics if whole else None,
             "subscribed_topic_regex": self.pattern if whole and self.pattern else None,
             "server_assignor": self._assignor if whole else None,
             "topic_partitions": [] if joins else None if owned is None else _by_topic(owned),
@@ -113,7 +121,7 @@ class CoordinatedMembership:
         }
         response = await self._call(body, self._cluster.settings.request_timeout)
         self.generation, self.interval = response["member_epoch"], response["heartbeat_interval_ms"] / 1000
-        self.member, self._whole = response["member_id"] or self.member, False
+        self.member, self._whole = response["member_id"] or self.member, topics is not self.topics
         if response["assignment"] is None:
             return None
         rows = response["assignment"]["topic_partitions"]
@@ -284,13 +292,32 @@ class CoordinatedGroupConsumer(GroupConsumer):
 
     async def _handle_error(self, failed: ClientError) -> None:
         self._confirmed = None
-        if failed.kafka_code == GROUP_ID_NOT_FOUND and not (self.membership.joined or self._has_warned_of_kind):
-            self._has_warned_of_kind = True
-            self._cluster.environment.warn(f"cannot join {failed.text.rstrip('.')}; retrying")
+        if failed.kafka_code == GROUP_ID_NOT_FOUND and not self.membership.joined:
+            failed = self._refusal_to_join(failed)
         if isinstance(failed, InstanceInUse) and self._may_be_over():
             await self._loop.sleep(self._cluster.settings.retry_max)
         else:
             await super()._handle_error(failed)
+
+    def _refusal_to_join(self, failed: ClientError) -> ClientError:
+        """The error to handle if the group has refused this member's protocol. A worker fails, and a loop retries."""
+        text, remedy = f"cannot join {failed.text.rstrip('.')}", ""
+        if OTHER_KIND in failed.text:  # otherwise the group has members that cannot be converted, and may leave
+            remedy = (
+                ". Use another name for the group. Or delete it, which deletes its offsets: "
+                f"nebula group delete {quote(self.coordinator.group)}"
+            )
+            if not self.waits_for_group_kind:
+                return InvalidGroup(text + remedy)
+        if not self._has_warned_of_kind:
+            self._has_warned_of_kind = True
+            self._cluster.environment.warn(f"{text}; retrying{remedy}")
+        return failed
+
+    def add_topic(self, topic: str) -> None:
+        """Subscribe to one more topic, and ask for the assignment at once."""
+        self.membership.add_topic(topic)
+        self._beat_soon()
 
     def _may_be_over(self) -> bool:
         """Whether the member that holds this instance ID may be a killed predecessor, whose session expires soon."""

@@ -6,6 +6,7 @@ growing pauses. A dead letter's headers record its origin, so it can be sent bac
 
 from __future__ import annotations
 
+import math
 from datetime import timedelta
 from traceback import format_exception
 from typing import Any, NamedTuple
@@ -16,7 +17,7 @@ from nebula.client.core.coordinated_group import CoordinatedGroupConsumer
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.group import GroupConsumer
 from nebula.client.core.transactions import TransactionPhase
-from nebula.client.core.values import invalid_argument
+from nebula.client.core.values import check_flag, invalid_argument
 from nebula.errors.client import ClientError, DeliveryError
 from nebula.records.letters import CLIENT_PREFIX
 
@@ -24,6 +25,8 @@ TRIES = 6
 PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
 """The first pause before another try, and the longest.
 With six tries they add up to 15 s: a restart of a database is over sooner."""
+LONG_MAX_PAUSE_S = 300.0
+"""The default of the longest pause with `retry_for`, and so the longest wait of a job after an outage has ended."""
 OF_THE_RECORD = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
 """Errors that come again with each try, because something is wrong with the record."""
 HEADER = CLIENT_PREFIX
@@ -39,15 +42,18 @@ class Retry(Exception):
     seconds.
 
     It counts as a failed attempt, even if `errors` names only other exceptions. So after the last attempt, the record
-    becomes a dead letter.
+    becomes a dead letter. With ``count=False`` it only postpones the record, as often as the handler likes: that uses
+    neither an attempt nor the time of `retry_for`.
     """
 
-    def __init__(self, delay: float | timedelta) -> None:
+    count = True
+
+    def __init__(self, delay: float | timedelta, *, count: bool = True) -> None:
         seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
         if not isinstance(seconds, int | float) or not 0 <= seconds <= MAX_DELAY_S:
             raise invalid_argument("delay", delay, f"from 0 to {MAX_DELAY_S} seconds")
         super().__init__(seconds)
-        self.delay = float(seconds)
+        self.delay, self.count = float(seconds), check_flag("count", count)
 
 
 class Rules(NamedTuple):
@@ -59,6 +65,9 @@ class Rules(NamedTuple):
     tries: int | None
     pause: float
     """Seconds before the second try; doubled before each further one."""
+    retry_for: float | None = None
+    """Seconds after a record's first failure at which it gets its last attempt."""
+    max_pause: float | None = None
 
     def verdict(self, core: Core, record: Message, error: Exception) -> float | dict[str, Any] | None:
         """Decide how to handle a record that the program failed to process.
@@ -78,10 +87,11 @@ class Rules(NamedTuple):
             return 0.0  # another letter would match the pattern too, without end
         pause = None
         if position is not None and transactions is None:
-            position.tries += 1
+            position.tries += uses_attempt(error)
             if (pause := self.next_pause(position.tries, error)) is not None:
                 position.again, position.handed = True, position.handed - 1
-        core.cluster.environment.warn(self.notice(record, error, pause))
+        if pause is not None and uses_attempt(error):
+            core.cluster.environment.warn(self.notice(record, error, pause))
         if consumer is not None and position is None and (self.tries or 1) > 1:
             core.cluster.environment.warn(
                 f"tries={self.tries} has no effect on a record from poll. For retries, use a loop or client.run"
@@ -92,12 +102,27 @@ class Rules(NamedTuple):
         """Whether an error leads to another attempt or a dead letter."""
         return isinstance(error, self.errors) or (isinstance(error, Retry) and bool(self.errors))
 
-    def next_pause(self, attempts: int, error: Exception) -> float | None:
-        """Seconds before a record is tried again after so many attempts; None: it has been tried often enough."""
-        enough = self.tries or (1 if isinstance(error, OF_THE_RECORD) else TRIES)
-        if attempts >= enough:
+    def next_pause(
+        self, attempts: int, error: Exception, elapsed: float = 0.0, random: float = 0.0, delivery_limit: int = 0
+    ) -> float | None:
+        """Seconds before a record is tried again after so many attempts; None: it has been tried often enough.
+
+        :param elapsed: seconds since its first failure.
+        :param random: a number in [0, 1), for the jitter.
+        :param delivery_limit: a queue's limit, which applies unless the program has set its own; 0 if there is none.
+        """
+        if isinstance(error, Retry) and not error.count:
+            return error.delay
+        left = math.inf if self.retry_for is None else self.retry_for - elapsed
+        usual = min(TRIES, delivery_limit or TRIES) if self.retry_for is None else math.inf
+        if left <= 0 or attempts >= (self.tries or (1 if isinstance(error, OF_THE_RECORD) else usual)):
             return None
-        return error.delay if isinstance(error, Retry) else max(float(self.pause), self.backoff(attempts))
+        if isinstance(error, Retry):
+            return error.delay
+        if self.retry_for is None and self.max_pause is None:
+            return max(float(self.pause), self.backoff(attempts))
+        longest = max(self.pause, LONG_MAX_PAUSE_S) if self.max_pause is None else self.max_pause
+        return min(left, min(longest, self.pause * 2.0 ** min(attempts - 1, 64)) * (1 - random / 2))
 
     def backoff(self, attempts: int) -> float:
         """The pause after so many failed attempts, up to `MAX_PAUSE_S`."""
@@ -105,8 +130,12 @@ class Rules(NamedTuple):
 
     def notice(self, record: Message, error: Exception, pause: float | None) -> str:
         """The log line for a failed attempt."""
-        fate = f"is moved to {self._topic_for(record.topic)}" if pause is None else f"will be retried in {pause:g} s"
-        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {_shown(error)}"
+        fate = (
+            f"is moved to {self._topic_for(record.topic)}"
+            if pause is None
+            else f"will be retried in {round(pause, 3):g} s"
+        )
+        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {error_text(error)}"
 
     def is_own_letter(self, record: Message, group: str) -> bool:
         """Whether the record is a dead letter that this group has set aside by these rules."""
@@ -126,7 +155,7 @@ class Rules(NamedTuple):
             "offset": record.offset,
             "timestamp": record.timestamp,
             "group": group,
-            "error": _shown(error),
+            "error": error_text(error),
             "traceback": _traceback(error),
         }
         added = (
@@ -147,6 +176,11 @@ def without_traceback(letter: dict[str, Any]) -> dict[str, Any]:
     return letter | {"headers": letter["headers"][:-1]}
 
 
+def uses_attempt(error: Exception) -> bool:
+    """False if a handler has only postponed its record."""
+    return not isinstance(error, Retry) or error.count
+
+
 def is_outage(error: Exception) -> bool:
     """Whether an error means that the cluster or the registry is unavailable, which is no fault of a record."""
     return isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
@@ -158,7 +192,8 @@ def _traceback(error: Exception) -> str:
     return "".join(part[:MAX_ERROR_LENGTH] for part in format_exception(error))[-MAX_TRACEBACK_LENGTH:]
 
 
-def _shown(error: Exception) -> str:
+def error_text(error: Exception) -> str:
+    """An error's type and message, for a log line or a header."""
     try:
         text = str(error)
     except Exception:  # the program's own `__str__` can raise anything

@@ -33,6 +33,8 @@ BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
 TAKE_RECORDS = 500
 """Records that are moved into the backlog at once. Handlers wait for its lock meanwhile."""
+RANK_STEP = 1 << 60
+"""The distance between the numbers of two topics' records in a backlog that has a strict order of topics."""
 ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
     "key": lambda record: None if record.key is None else (record.topic, record.partition, record.key),
     "partition": lambda record: (record.topic, record.partition),
@@ -52,6 +54,12 @@ class FeedOptions(NamedTuple):
     must_stop: Callable[[], bool] = bool
     slots: JobSlots | None = None
     """The capacity that a queue shares with others, instead of `concurrency`."""
+    ranks: Mapping[str, int] | None = None
+    """With a strict order of topics, each one's place in it."""
+    retries_are_timed: bool = False
+    """Whether retries end after a time, so that each must record when its job first failed."""
+    clock_ahead_ms: Callable[[], int] | None = None
+    """Returns how far a test has advanced the broker's clock. None if the worker schedules no retries."""
 
 
 class Feed:
@@ -78,7 +86,7 @@ class Feed:
         self._started_by = self._loop.now + START_S
         self._tick = Alarm(self._loop, self.pump)
         self._asked = False
-        consumer.on_news = self.pump_soon
+        consumer.on_news, consumer.waits_for_group_kind = self.pump_soon, False
         self.pump_soon()
 
     @property
@@ -245,7 +253,11 @@ class GroupFeed(Feed):
             if not progress.fetched:
                 return False
         key_of = self._key_of
-        self.backlog.add([WorkItem(each, progress, key_of(each)) for each in progress.admit(max_records, max_bytes)])
+        items = [WorkItem(each, progress, key_of(each)) for each in progress.admit(max_records, max_bytes)]
+        if self.options.ranks is not None:
+            for item in items:
+                item.number = self.options.ranks[item.record.topic] * RANK_STEP
+        self.backlog.add(items)
         return not progress.fetched
 
     # The consumer's `WorkerProgress`.

@@ -103,6 +103,9 @@ class WorkerProgress(Protocol):
 class GroupConsumer(Consumer):
     """A consumer whose partitions are assigned by a group."""
 
+    waits_for_group_kind = True
+    """Whether a member whose group is of another kind warns and keeps trying to join, instead of failing."""
+
     def __init__(
         self,
         cluster: Cluster,

@@ -19,6 +19,8 @@ from nebula.client.core.building import Message
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import IdentifiedPartition
 from nebula.client.core.feed import Feed, FeedOptions
+from nebula.client.core.job_order import OrderedSlots
+from nebula.client.core.job_retries import JobRetries
 from nebula.client.core.job_scheduler import PROBE_S, JobScheduler, JobSession, JobSlots
 from nebula.client.core.loop import HostLock
 from nebula.client.core.positions import NO_LIMIT
@@ -115,6 +117,8 @@ class JobFetcher(ShareFetcher):
         super().__init__(*arguments)
         self.active: dict[tuple[IdentifiedPartition, Offset], WorkItem] = {}
         """The jobs in the backlog."""
+        self.waiting: set[WorkItem] = set()
+        """The failed ones among them that wait for a retry, and leave their handlers to other jobs."""
         self.readable: list[JobSession] = []
         """The sessions that may fetch."""
         self._unconfirmed = defaultdict[IdentifiedPartition, set[Offset]](set)
@@ -170,10 +174,13 @@ class JobFetcher(ShareFetcher):
         mine = self._locked_by(session)
         if not self._note_late(session):
             self.fetch(session, 0, 0.0, WITH_OTHERS)  # the first request of a session cannot acknowledge
-        elif any(each.outcomes and not (each.only_accepts and each in session.positions) for each in mine):
+        elif any(each.outcomes and not self._can_fetch_carry(session, each) for each in mine):
             self._begin(session, self._acknowledge(session))
         elif self._needs_renewal(session, mine):
             self._begin(session, self._renew_at(session))
+
+    def _can_fetch_carry(self, session: JobSession, position: JobPosition) -> bool:
+        return position.only_accepts and position in session.positions and self.feed.slots.fetches_all_partitions
 
     def send_after_fetch(self) -> None:
         """Send the acknowledgements that no fetch has taken. Without any, the request checks that the leader is the
@@ -422,7 +429,11 @@ class QueueFeed(Feed):
         super().__init__(cluster, consumer, options)
         self.fetcher, self.scheduler = consumer.jobs, scheduler
         self.fetcher.feed = self
-        self.slots = options.slots or JobSlots(lambda: options.concurrency - len(self.fetcher.active))
+        self.slots = options.slots or (
+            JobSlots(self._capacity) if options.ranks is None else OrderedSlots(self._capacity, options.ranks)
+        )
+        self.retries: JobRetries | None = None
+        """The keeper of failed jobs; None with Celery, which has its own retries."""
         scheduler.workers.setdefault(self.slots, []).append(self.fetcher)
         self.fetcher.may_block = self.slots.may_block
         self.fetcher.dead_letters.check_soon()
@@ -430,6 +441,9 @@ class QueueFeed(Feed):
         """Called with the jobs that were added to the backlog."""
         if options.must_stop is bool and options.idle_timeout is None:
             self._idle_tick_s = QUIET_TICK_S
+
+    def _capacity(self) -> int:
+        return self.options.concurrency - len(self.fetcher.active) + len(self.fetcher.waiting)
 
     @property
     def delivery_limit(self) -> int:
@@ -448,12 +462,20 @@ class QueueFeed(Feed):
                 known.relocked = True
             else:
                 items.append(active.setdefault((position.identity, job.offset), WorkItem(job, position.identity, None)))
+        if self.retries is not None and position.tp.topic == self.retries.topic.name:
+            for item in items:
+                self.retries.restore(item)
+        self.slots.note_jobs()
         (self.backlog.settled.extend if self.stopping else self.backlog.add)(items)
         self.collect()
         self.on_delivery(items)
 
     def _has_fetched(self) -> bool:
-        return self.fetcher.has_sessions
+        return self.fetcher.has_sessions and (self.retries is None or self.retries.topic.is_checked)
+
+    def _resume(self, item: WorkItem) -> None:
+        self.fetcher.waiting.discard(item)
+        super()._resume(item)
 
     def _fill(self) -> bool:
         return bool(self.fetcher.active)
@@ -463,6 +485,7 @@ class QueueFeed(Feed):
         while settled:
             item = settled.popleft()
             del self.fetcher.active[item.source, item.record.offset]
+            self.fetcher.waiting.discard(item)
             self.fetcher.settle(item)
 
     def _interrupt(self, running: list[WorkItem]) -> None:

@@ -20,6 +20,10 @@ PROBE_S = 0.1
 """The longest wait of a fetch while the worker has jobs, and the interval at which it then asks leaders that had
 none.
 """
+FIRST_FETCH_S = 0.5
+"""The wait of a session's first fetch, in which the leader reads the group's state. Until then the queue would seem
+empty.
+"""
 DRAIN_S, MAX_DRAIN_S = 5.0, 300.0
 """The first and the highest limit on the wait for running jobs to end, before a job that must run alone."""
 
@@ -30,6 +34,7 @@ class ScheduledFetcher(Protocol):
     feed: Any
     closed: bool
     active: dict[Any, Any]
+    waiting: set[Any]
     readable: list[JobSession]
 
     @property
@@ -72,6 +77,8 @@ class JobSlots:
     """Whether jobs can wait in the worker before they start."""
     may_block = False
     """Whether a job can block the client's thread, so that the worker needs long locks."""
+    fetches_all_partitions = True
+    """Whether each fetch is for all partitions of its leader, so that it can carry their acknowledgements."""
 
     def __init__(self, capacity: Callable[[], int]) -> None:
         self.capacity = capacity
@@ -80,6 +87,9 @@ class JobSlots:
     def free(self, fetchers: Sequence[ScheduledFetcher]) -> int:
         """How many more jobs the worker could take from these fetchers, which are all that it has."""
         return self.capacity()
+
+    def note_jobs(self) -> None:
+        """Take note that a fetch has brought jobs."""
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
         """Divide the free handlers among the leaders that had jobs. Each other leader is asked for one job, in turn."""
@@ -141,7 +151,7 @@ class JobScheduler:
     def _last_tries(self, fetchers: Sequence[ScheduledFetcher]) -> int:
         """How the next fetches treat jobs that run alone; 0 if there must be no fetch, because one waits or runs."""
         if (alone := self._alone) is not None and not alone.fetcher.closed:
-            if alone.requested or (alone.has_last_try and alone.fetcher.active):
+            if alone.requested or (alone.has_last_try and len(alone.fetcher.active) > len(alone.fetcher.waiting)):
                 return 0
         self._alone = None
         if self._long_jobs and not self._long_jobs.isdisjoint(_jobs_of(fetchers)):

@@ -183,6 +183,13 @@ class Producer:
         batches = (batch for queue in self._routes.queues for batch in (*queue.sent, *queue.again, *queue.waiting))
         return sum(len(batch.targets) for batch in batches) + sum(map(len, list(self._unrouted.values())))
 
+    def is_stalled(self, seconds: float) -> bool:
+        """Whether a record waits for an unavailable cluster: it is being retried, or has waited for `seconds`."""
+        before = self._loop.now - seconds
+        batches = (batch for queue in self._busy for batch in (*queue.sent, *queue.again, *queue.waiting))
+        is_late = any(each.targets and (each.error is not None or each.created <= before) for each in batches)
+        return is_late or any(each and topic in self._cluster.not_found for topic, each in self._unrouted.items())
+
     def room(self, size: int = 1) -> Promise[None]:
         """Resolves when the buffer has space for `size` bytes.
         Callers that do not wait for each record wait for this."""
@@ -548,6 +555,7 @@ class Publisher:
         self._producer = producer
         self._waiting: deque[PublishCall] = deque()
         self._gates: list[Promise[None]] = []
+        self.prepared = producer.prepared
 
     def __bool__(self) -> bool:
         """Whether any records are waiting for buffer space, so that callers must wait too."""

@@ -160,6 +160,16 @@ def schedule_record(record: tuple[Any, ...], at: Any, schedule_id: Any, now_ms: 
     return schedule_key(uuid4().hex if schedule_id is None else schedule_id), stored_value, 0, stored_headers, None
 
 
+async def cluster_level(cluster: Cluster, deadline: float) -> int:
+    """The cluster's finalized level; 0 for Kafka."""
+    software = {"client_software_name": "nebula", "client_software_version": "0"}
+    response = await cluster.retried(
+        "reading the cluster's level", lambda: cluster.any_node(API_VERSIONS, software, deadline, 3), deadline
+    )
+    levels = {row["name"]: row["max_version_level"] for row in response.body.get("finalized_features", ())}
+    return int(levels.get(LEVEL_FEATURE, 0))
+
+
 async def find_schedule_topic(
     cluster: Cluster, name: str, deadline: float, only_cancels: Callable[[], bool], is_ordinary: Callable[[], bool]
 ) -> None:
@@ -169,12 +179,7 @@ async def find_schedule_topic(
     :param is_ordinary: whether none of them has a due time.
     :raises UnsupportedByBroker: the broker would create an ordinary topic, and never deliver its records.
     """
-    software = {"client_software_name": "nebula", "client_software_version": "0"}
-    response = await cluster.retried(
-        "reading the cluster's level", lambda: cluster.any_node(API_VERSIONS, software, deadline, 3), deadline
-    )
-    levels = {row["name"]: row["max_version_level"] for row in response.body.get("finalized_features", ())}
-    if levels.get(LEVEL_FEATURE, 0) < SCHEDULES:
+    if await cluster_level(cluster, deadline) < SCHEDULES:
         if is_ordinary() and not await cluster.missing_topics([name], deadline):
             return  # a topic of an earlier release, which only has such a name
         raise UnsupportedByBroker(UNSUPPORTED)

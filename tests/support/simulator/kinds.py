@@ -7,7 +7,14 @@ from typing import Any
 
 from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
-from tests.support.simulator.cluster.jobs import CeleryWorker, EarlyCeleryWorker, JobWorld, LoopWorker, RunWorker
+from tests.support.simulator.cluster.jobs import (
+    CeleryWorker,
+    EarlyCeleryWorker,
+    JobWorld,
+    LoopWorker,
+    RetryingWorker,
+    RunWorker,
+)
 from tests.support.simulator.cluster.late_call_worlds import (
     LateCallWorld,
     LateMirrorWorld,
@@ -76,6 +83,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
     **LATE_CALLS,
     "jobs of run": lambda seed: JobWorld(seed, RunWorker),
+    "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),
     "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),

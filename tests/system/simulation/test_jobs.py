@@ -18,6 +18,7 @@ from tests.support.simulator.cluster.jobs import (
     JobWorker,
     JobWorld,
     LoopWorker,
+    RetryingWorker,
     RunWorker,
     ThreadsCeleryWorker,
 )
@@ -37,7 +38,7 @@ class SeedTests(SynchronousTestCase):
 
     def test_contract(self):
         """If this failed, a job would be lost, pay for another's failure, or run again without saying so."""
-        for kind in (RunWorker, LoopWorker, CeleryWorker, ThreadsCeleryWorker):
+        for kind in (RunWorker, RetryingWorker, LoopWorker, CeleryWorker, ThreadsCeleryWorker):
             for seed in range(SEEDS):
                 JobWorld(seed, kind).run()
 

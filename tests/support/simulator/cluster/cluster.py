@@ -71,8 +71,9 @@ That does not advance during a simulated event, so they are no stalls."""
 ONCE_PER_PROCESS = {wire._codec.__wrapped__.__code__, FunctionSource.compile.__code__}
 """Code generation. Like imports, it runs in whichever test comes first,
 so it would make results depend on their order."""
-EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308")
-"""Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out."""
+EXPECTED = ("NEB-1301", "NEB-1303", "NEB-1304", "NEB-1306", "NEB-1308", "{dead_letter}")
+"""Errors that nodes log of disks that fail, rot or are full, and of descriptors that have run out. Workers log their
+dead letters."""
 SNAPSHOT_BYTES = 600
 """So small that the controller takes a snapshot after a few commands."""
 CONDITIONS_EVERY = 7

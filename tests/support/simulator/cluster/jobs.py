@@ -16,6 +16,7 @@ from typing import Any, ClassVar
 from twisted.internet.defer import Deferred
 
 from nebula.errors.client import ClientError
+from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.cluster import SimulatedCluster
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.settled import unsettled
@@ -26,6 +27,7 @@ QUEUES = ("mails", "reports")
 LIMIT = 5
 """The default of share.delivery.count.limit."""
 TIME_LIMIT_S = 3.0
+RETRY_FOR_S = 45.0
 ACKNOWLEDGEMENT_S = 0.05
 FINISH_S = 90.0
 """Seconds in which all jobs must end."""
@@ -91,7 +93,9 @@ class JobWorker(User):
                 cluster.clock.later(0.0, lambda: self.kill("crashed"))
                 await self.pause(1e6)
             failures = sum(each.outcome == "failed" for each in earlier)
-            outcome = "failed" if job.startswith("flaky") and failures < LIMIT - 1 else "finished"
+            is_flaky = job.startswith("flaky") and failures < LIMIT - 1
+            is_cut_off = job.startswith("dependent") and cluster.clock.now < cluster.dependency_down_until
+            outcome = "failed" if is_flaky or is_cut_off or job.startswith("failing") else "finished"
         finally:
             if run.outcome == "running":
                 run.ended, run.outcome = cluster.clock.now, outcome
@@ -147,11 +151,19 @@ class JobWorker(User):
 class RunWorker(JobWorker):
     """Calls `run` for each queue. A stop does not wait for slow handlers."""
 
+    retries: ClassVar[dict[str, Any]] = {"pause": 0.05}
+
     async def work(self) -> None:
-        options = {"concurrency": self.concurrency, "pause": 0.05, "stop": self, "stop_timeout": 0.2}
+        options = {"concurrency": self.concurrency, "stop": self, "stop_timeout": 0.2, **self.retries}
         options |= {"protocol": "share", "time_limit": TIME_LIMIT_S}
         for running in [self.client.run(self.handle, queue, group=queue, **options) for queue in self.queues]:
             await running
+
+
+class RetryingWorker(RunWorker):
+    """Lets its failed jobs wait in the retry topic."""
+
+    retries: ClassVar[dict[str, Any]] = {"retry_for": RETRY_FOR_S, "pause": 0.5, "max_pause": 8.0}
 
 
 class LoopWorker(JobWorker):
@@ -274,6 +286,8 @@ class JobCluster(SimulatedCluster):
         self.jobs: dict[str, str] = {}
         """The value of each job, by its name."""
         self.runs: list[Run] = []
+        self.dependency_down_until = 0.0
+        """Until then the jobs of the kind "dependent" fail."""
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -331,12 +345,25 @@ class JobCluster(SimulatedCluster):
             self.run_for(0.5)
 
     def _is_empty(self, queue: str) -> bool:
-        rows = self.do(self.admin.group_lag(queue).addErrback(lambda failure: failure.trap(ClientError) and []))
-        return bool(rows) and not any(row.lag for row in rows)
+        """A job moves between its partition and the schedules, so the lag must be the same before and after those."""
+        rows = self._lag(queue)
+        if not rows or any(row.lag for row in rows):
+            return False
+        has_retries = any(row.topic == retry_topic(queue) for row in rows)
+        return not has_retries or (self.waiting(queue) == 0 and self._lag(queue) == rows)
+
+    def _lag(self, queue: str) -> list[Any]:
+        return self.do(self.admin.group_lag(queue).addErrback(lambda failure: failure.trap(ClientError) and []))
+
+    def waiting(self, group: str) -> int | None:
+        """The number of a group's jobs that wait for a retry in the broker; None while that is unknown."""
+        asked = self.admin.schedules(retry_topic(group), limit=0)
+        rows = self.do(asked.addErrback(lambda failure: failure.trap(ClientError) and []))
+        return rows[0].pending if rows else None
 
     async def dead_letters(self) -> dict[str, str]:
         """The value of each dead letter, by its key."""
-        topics = [name for name in await self.admin.topics() if name not in QUEUES]
+        topics = [name for name in await self.admin.topics() if name.endswith("-dead") or name.startswith("dlq.")]
         letters = [each for name in topics async for each in await self.admin.consume(name, until_end=True)]
         return {(each.key or b"").decode(): each.text() for each in letters}
 
@@ -359,6 +386,7 @@ class JobWorld(JobCluster):
             for _ in range(self.rng.choice([1, 2, 3])):
                 self._kind(self, self.rng.choice([1, 2, 4]))
             end = self.clock.now + self._seconds
+            self.dependency_down_until = end + 5.0
             while self.clock.now < end:
                 self.run_for(self.rng.uniform(0.3, 1.5))
                 self._fault()
@@ -370,7 +398,8 @@ class JobWorld(JobCluster):
     def _job_kinds(self) -> list[str]:
         if self._orderly:
             return ["healthy"] * 60
-        kinds = ["healthy"] * 12 + ["poison", "flaky", "flaky"] + ["hung"] * (self._kind is RunWorker)
+        kinds = ["healthy"] * 12 + ["poison", "flaky", "flaky"] + ["hung"] * issubclass(self._kind, RunWorker)
+        kinds += ["failing", *["dependent"] * 4] * (self._kind is RetryingWorker)
         return self.rng.sample(kinds, len(kinds))
 
     def _fault(self) -> None:
@@ -399,7 +428,11 @@ class JobWorld(JobCluster):
         runs = self.runs_of(job)
         own = [run for run in runs if run.outcome == "failed" or (run.outcome != "finished" and self._ran_alone(run))]
         was_killed = any(map(self._was_killed_alone, runs)) or any(starmap(self._was_killed_between, pairwise(runs)))
-        if not own or not (job.startswith("poison") or was_killed):
+        if job.startswith("failing") and not was_killed:
+            failures = [run.ended for run in runs if run.outcome == "failed"]
+            if not failures or failures[-1] - failures[0] < RETRY_FOR_S - 1.0:  # the clocks of the machines differ
+                self.fail(f"guarantee 2: {job} is a dead letter before retry_for, after failures at {failures}")
+        elif not own or not (job.startswith("poison") or was_killed):
             self.fail(f"guarantee 2: {job} is a dead letter after {[run.outcome for run in runs]}")
         elif runs[-1].outcome != "failed" and not self._ran_alone(runs[-1]):
             self.fail(f"guarantee 2: {job} was given up for a crash in which it did not run alone")

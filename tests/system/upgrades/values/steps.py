@@ -513,6 +513,19 @@ def handle(record):
 client.publish_many("attempts", [("k", "invalid"), ("k", "failing"), ("k", "last")])
 client.run(handle, "attempts", group="triers", pause=0.01, stop=stop)
 """, since=SIXTH),
+    program("retry a job for hours", """
+import contextlib, threading
+from nebula.client import Retry
+stop = threading.Event()
+def handle(job):
+    print(job.topic, job.offset, job.value, job.deliveries)
+    if job.deliveries < 7:
+        raise Retry(0, count=job.deliveries > 1)
+    stop.set()
+client.publish("webhooks", "k", "call")
+client.run(handle, ["webhooks"], group="callers", protocol="share", retry_for=3600, max_pause=1, topic_order="strict",
+           around_attempt=contextlib.nullcontext, stop=stop)
+""", since=EIGHTH),
     program("receive a Celery task", CELERY + """
 with app.connection() as connection, connection.SimpleQueue(app.amqp.queues["celery"]) as queue:
     task = queue.get(timeout=60)

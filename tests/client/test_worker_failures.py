@@ -1,0 +1,113 @@
+"""Failing handlers of the blocking client, against a real broker: threads, logs, ACLs and the test clock."""
+
+import threading
+from contextvars import ContextVar
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import Acl, Retry
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
+from tests.client.test_contract import PATIENCE
+
+TIER = "gate"
+
+QUEUE = {"group": "g", "protocol": "share"}
+
+
+class WorkerCase(SynchronousTestCase):
+    def start(self, client, handler, **options):
+        """Run a worker until the returned function is called, or the test ends."""
+        stop = threading.Event()
+        worker = threading.Thread(target=client.run, args=(handler, "in"), kwargs={"stop": stop, **QUEUE, **options})
+        worker.start()
+        self.addCleanup(end := lambda: stop.set() or worker.join(PATIENCE))
+        return end
+
+
+class ThreadTests(WorkerCase):
+    def setUp(self):
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client()
+        self.client.publish("in", "k", "v")
+
+    def test_retries_for_days(self):
+        """If this failed, `advance` would not end the retries, the last failure would not reach an error tracker,
+        or an attempt would begin with the variables of the one before.
+        """
+        tenant, seen = ContextVar("tenant", default=None), []
+
+        def handle(job):
+            seen.append(tenant.get())
+            tenant.set(job.key)
+            raise OSError("the database is down")
+
+        with self.assertLogs("nebula.client", "ERROR") as logs:
+            self.start(self.client, handle, retry_for=2 * 86_400, pause=3600)
+            for attempts in (1, 2):
+                eventually("the attempt is made", lambda attempts=attempts: len(seen) == attempts)
+                eventually("the retry waits", lambda: [each.pending for each in self.client.schedules()] == [1])
+                self.assertRaisesRegex(AssertionError, "retry.g", self.broker.wait_until_consumed, "g", timeout=1)
+                self.broker.advance(hours=25)
+            self.broker.wait_until_consumed("g")
+        self.assertEqual((seen, [each.exc_info[0] for each in logs.records]), ([None] * 3, [OSError]))
+        self.assertEqual([each.key for each in self.client.consume("in-dead", until_end=True)], [b"k"])
+
+    def test_a_thread_that_finishes_late(self):
+        """If this failed, a slow job would run again and again although it has finished, or nobody would learn why."""
+        may_finish, attempts = threading.Event(), []
+
+        def handle(job):
+            attempts.append(job)
+            may_finish.wait(PATIENCE)
+
+        with self.assertLogs("nebula.client") as logs:
+            self.start(self.client, handle, time_limit=0.1, pause=5)
+            eventually("the time limit has expired", lambda: "will be retried" in str(logs.output))
+            may_finish.set()
+            eventually("the thread has ended", lambda: "after its time_limit" in str(logs.output))
+            self.broker.advance(seconds=5)
+            self.broker.wait_until_consumed("g")
+        self.assertEqual((len(attempts), "in-dead" in self.client.topics()), (1, False))
+
+    def test_where_a_thread_hangs(self):
+        """If this failed, the dead letter of a time limit would not show where its handler has hung."""
+        self.addCleanup((over := threading.Event()).set)
+
+        def call_the_bank(_job):
+            over.wait(PATIENCE)
+
+        self.start(self.client, call_the_bank, time_limit=0.5, tries=1)
+        letter = next(self.broker.client(topic_wait=PATIENCE).consume("in-dead", timeout=PATIENCE))
+        self.assertIn(b"in call_the_bank", dict(letter.headers)["dead.traceback"])
+
+
+class PermissionTests(WorkerCase):
+    def test_the_acls_of_the_retry_topic(self):
+        """If this failed, a worker without them would stop or give a job up, or the manual's ACLs would not suffice."""
+        password = Path(self.mktemp())
+        password.write_text("password of admin")
+        password.chmod(0o600)
+        broker = self.enterContext(Broker(auth="on", admin_password_file=str(password.absolute())))
+        admin = broker.client(user="admin", password="password of admin")
+        admin.set_password("bob", "password of bob")
+        admin.create_topic("in", 1)
+        admin.add_acls([Acl("User:bob", "read", "topic", "in"), Acl("User:bob", "read", "group", "g")])
+        for added, is_scheduled in (((), False), (("create", "write"), False), (("read",), True)):
+            if added:
+                admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in added])
+            admin.publish("in", None, "v")
+            seen = []
+
+            def handle(job, seen=seen):
+                seen.append(job)
+                if len(seen) < 8:
+                    raise Retry(0.01)
+
+            with self.assertLogs("nebula.client") as logs:
+                end = self.start(broker.client(user="bob", password="password of bob"), handle, retry_for=3600)
+                eventually("the job has finished", lambda seen=seen: len(seen) == 8)
+                end()
+            self.assertEqual("cannot wait in retry.g" in str(logs.output), not is_scheduled)
+        self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 7)
