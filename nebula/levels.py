@@ -149,6 +149,8 @@ FIRST_POSITIONS: Level = SEVENTH
 """The offsets with which a reset creates a group are marked, so that it can still become a share group."""
 INTERNAL_REPLICATION: Level = EIGHTH
 """The controller gives internal topics three replicas once the cluster has three machines."""
+FAILURE_COUNTS: Level = EIGHTH
+"""The peer calls that count dead letters and waiting retries. Two nodes that support them use them at once."""
 
 
 class FinalizedLevel:

@@ -15,6 +15,7 @@ know the node. Import contracts in `pyproject.toml` check that.
     start_checks    the checks of the settings, without a node
     http            the console, the REST API and the schema registry
     cluster_secret  joining, and rotating the secret
+    failures        counts dead letters and waiting retries
     mirrors         topics that follow another cluster
     schedules       delivers scheduled records
     kafka           Kafka's APIs, authentication and authorization

@@ -19,6 +19,8 @@ from nebula.broker.control.internal_replication import InternalReplication
 from nebula.broker.control.last_backup import LastBackup
 from nebula.broker.control.maintenance import Maintenance
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.failures.service import FailureCounts
 from nebula.broker.http.console import queues
 from nebula.broker.http.console.calls import count_jobs, describe_queue_limits, list_open_transactions
 from nebula.broker.http.console.chaos import Chaos
@@ -65,6 +67,7 @@ class NodeParts(Protocol):
     upkeep: Upkeep
     gossip: GossipProtocol
     health_checks: HealthChecks
+    lag: LagWatch
     observer: Observer
     reports: ReportService
     breaker: str
@@ -166,6 +169,18 @@ def tiers(node: NodeParts) -> Tiers:
     )
 
 
+def failures(node: NodeParts) -> FailureCounts:
+    return FailureCounts(
+        cluster=node.view,
+        replicas=node.replicas,
+        groups=node.broker.groups,
+        lag=node.lag,
+        calls=node.calls,
+        jobs=node.reports.search_thread,
+        turns=node.broker.turns,
+    )
+
+
 def last_backup(node: NodeParts) -> LastBackup:
     return LastBackup(node.view, node.env.clock)
 
@@ -230,6 +245,7 @@ def console(node: NodeParts) -> Console:
         tier_status=find_feature(node, tiers).status,
         mirror_statuses=find_feature(node, mirrors).status,
         schedules=find_feature(node, schedules),
+        failures=find_feature(node, failures),
     )
     list_open_transactions.serve(calls, partial(open_here, broker.transactions, node.health_checks))
     count_jobs.serve(calls, queues.QueueCounter(broker.shares, node.replicas, node.env.clock).count)
@@ -244,6 +260,7 @@ FEATURES: tuple[Callable[[NodeParts], NodeService], ...] = (
     mirrors,
     schedules,
     tiers,
+    failures,
     last_backup,
     registry,
     rest,

@@ -166,6 +166,7 @@ class NebulaNode(MultiService):
         self.gossip = tree.add("gossip", self._create_gossip()).protocol
         self._monitoring = tree.add("monitoring", self._create_monitoring())
         self.health, self.health_checks = self._monitoring.health, self._monitoring.health_checks
+        self.lag = self._monitoring.lag
         self.reports = tree.add("reports", self._create_reports())
 
         for create in features.FEATURES:

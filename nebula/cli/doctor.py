@@ -21,6 +21,7 @@ from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, contact_error, ignored_http, together
 from nebula.cli.doctor_kafka import examine
 from nebula.cli.doctor_security import how_secured
+from nebula.cli.failures import FAILURE_CHECKS, failure_findings
 from nebula.cli.findings import Finding
 from nebula.cli.output import format_count, output_option, printable, show, slowly
 from nebula.cli.reports import cluster_report, fetch_report, further_report, leaving_out, reporter_id
@@ -283,7 +284,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     for finding in others:
         if finding.check == "upgrade" and finding.text in first.text:
             continue
-        if finding.check in get_args(ProblemKind):
+        if finding.check in (*get_args(ProblemKind), *FAILURE_CHECKS):
             if finding.status != "ok" and finding.text not in first.text:
                 named[finding.check] += 1
                 if named[finding.check] <= GROUPS:
@@ -322,6 +323,7 @@ def _findings(
     is_filling = any(each["kind"] == "disk" for each in report.get("troubles", ()))
     if is_filling or any(node.get("disk_full") for node in report["nodes"]):
         yield from largest_holds(client)
+    yield from failure_findings(client, reporter_id(report) or None)
     yield from _placement(client, report["nodes"])
     yield from _backups(client, reporter_id(report) or None)
 

@@ -21,6 +21,7 @@ from nebula.cli.cluster import (
     together,
     why_silent,
 )
+from nebula.cli.failures import describe_failures
 from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
@@ -302,6 +303,8 @@ def _group(client: Any, name: str) -> Iterator[str]:
             )
     else:
         yield "It has not committed any offsets yet."
+    if report.get("failures"):
+        yield from describe_failures(report["failures"])
     if portrait is not None and portrait["rebalances"]:
         yield "Its latest rebalances:"
         yield from (f"  {line}" for line in rebalances(portrait))

@@ -59,13 +59,36 @@ class LetterOrigin(NamedTuple):
     """False if the letter lacks the record, which must then be read from its partition."""
 
 
+_PREFIXES = {f"{prefix}topic": prefix for prefix in (CLIENT_PREFIX, BROKER_PREFIX)}
+"""The prefix of a letter's headers, by the name of the first one."""
+
+
+def _last_origin(headers: Sequence[HeaderPair]) -> int | None:
+    """The position of the first header that the last failure has added."""
+    return max((index for index, (name, _value) in enumerate(headers) if name in _PREFIXES), default=None)
+
+
+class LetterFailure(NamedTuple):
+    """Which group has failed with a record, and why. Both may be empty."""
+
+    group: str
+    error: str
+
+
+def failure_of(headers: Sequence[HeaderPair]) -> LetterFailure | None:
+    """The failure that was added last to a record's headers. None if the record is no dead letter."""
+    if (first := _last_origin(headers)) is None:
+        return None
+    prefix, added = _PREFIXES[headers[first][0]], dict(headers[first:])
+    names = "group", "error" if prefix == CLIENT_PREFIX else "message"
+    return LetterFailure(*((added.get(prefix + name) or b"").decode(errors="replace") for name in names))
+
+
 def origin_of(key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]) -> LetterOrigin | None:
     """The origin that was added last to a record's headers. None if the record is no dead letter."""
-    starts = {f"{prefix}topic": prefix for prefix in (CLIENT_PREFIX, BROKER_PREFIX)}
-    first = max((index for index, (name, _value) in enumerate(headers) if name in starts), default=None)
-    if first is None:
+    if (first := _last_origin(headers)) is None:
         return None
-    prefix = starts[headers[first][0]]
+    prefix = _PREFIXES[headers[first][0]]
     fields = {name.removeprefix(prefix): text or b"" for name, text in headers if name.startswith(prefix)}
     topic = fields["topic"].decode(errors="replace")
     partition, offset = (_number(fields.get(name, b"")) for name in ("partition", "offset"))

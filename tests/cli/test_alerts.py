@@ -264,6 +264,8 @@ class AlertTests(SynchronousTestCase):
             filling['nebula_backup_age_seconds{job="nebula",instance="n1"}'] = f"100000+60x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="share_state",about="jobs"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lost_jobs",about="jobs"}'] = f"1+0x{MINUTES}"
+            for name in ("dead_letters", "waiting_retries"):
+                filling[f'nebula_group_{name}{{job="nebula",instance="n1",group="failing"}}'] = f"101+0x{MINUTES}"
             # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its
             # next measurement.
             self.fire(eventually("each kind in one scrape", lambda: self.series_with(kinds)) | filling, [
@@ -271,7 +273,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaGroupUnread", "NebulaGroupLag", "NebulaTransactionHangs", "NebulaLongTurns", "NebulaStalls",
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
-                "NebulaShareStateUnwritable", "NebulaJobsLost",
+                "NebulaShareStateUnwritable", "NebulaJobsLost", "NebulaDeadLetters", "NebulaManyRetries",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

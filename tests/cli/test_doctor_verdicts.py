@@ -89,6 +89,19 @@ class ClusterTests(DoctorCase):
         self.reports["groups?"] = NotAuthorised()
         self.expect(0, "doctor", "left out: the groups")
 
+    def test_failures_do_not_change_the_exit_status(self):
+        """If this failed, dead letters would go unnoticed, or stop an upgrade script."""
+        row = {"group": "billing", "dead_letters": 3, "waiting_retries": 2, "topics": [{"topic": "jobs-dead"}]}
+        report = {"rows": [row], "uncounted": 0, "expiring": [{"topic": "jobs-dead", "retention_ms": 604_800_000}]}
+        self.reports["failures?"] = report
+        self.assert_findings(0, {"dead_letters": "warn", "retries": "warn", "letter_retention": "warn"})
+        commands = "nebula topic resend jobs-dead --yes", "nebula topic alter jobs-dead -c retention.ms=-1"
+        self.expect(0, "doctor", "billing has 3 dead letters in jobs-dead", "2 jobs waiting for a retry", *commands)
+        report["uncounted"] = 1
+        self.expect(0, "doctor", "at least 3 dead letters")
+        for self.reports["failures?"] in ({"rows": [], "uncounted": 1}, UNKNOWN_REPORT):
+            self.assert_findings(0, {"failures": "unknown"})
+
     def test_the_next_step_of_an_upgrade(self):
         """If this failed, the command would advise finalizing an upgrade too early, or never."""
         for level, phrase in ((6, "Finalize it"), (None, "Start n3."), (5, "n3")):

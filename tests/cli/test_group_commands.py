@@ -106,6 +106,17 @@ class GroupTests(FakeClusterCase):
                 ran = self.expect(0, command, "Stable")
                 self.assertEqual("no member consumes orders-0" in ran.out + ran.err, is_silent, change)
 
+    def test_explain_names_failures(self):
+        """If this failed, a group whose jobs fail would be explained as healthy."""
+        self.responses |= {"describe_group": GroupInfo("billing", "Empty", "share", "", []), "group_lag": []}
+        errors = [{"letters": 30, "pattern": "KeyError", "error": "KeyError"}, {"letters": 2, "pattern": ""}]
+        failures = {"dead_letters": 37, "waiting_retries": 1, "uncounted": 0, "errors": errors}
+        self.reports["groups/"] = {"failures": failures | {"topics": [{"topic": "jobs-dead"}]}}
+        listed = "37 dead letters in jobs-dead.\n  30  KeyError\n   2  other errors\n  and 5 more\n"
+        self.expect(0, "explain billing", listed, "1 job waiting for a retry", "nebula topic resend jobs-dead")
+        self.reports["groups/"] = {"failures": failures | {"dead_letters": 0, "uncounted": 2}}
+        self.expect(0, "explain billing", "It may have dead letters: the letters in 2 partitions")
+
     def test_every_coordinator_must_list_its_groups(self):
         """If this failed, a list without the groups of one coordinator would count as complete."""
         self.topics[GROUP_TOPICS[0]] = [partition()]

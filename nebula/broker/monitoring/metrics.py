@@ -171,6 +171,18 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_records_out": MetricInfo(
         "gauge", ("group", "topic"), "Share group records that members have acquired but not yet acknowledged."
     ),
+    "nebula_group_dead_letters": MetricInfo(
+        "gauge",
+        ("group", "topic"),
+        "A group's dead letters that are neither resent nor deleted, reported by the leaders of the dead letter topic. "
+        "Absent without any. It is counted after each scrape, for the next one.",
+    ),
+    "nebula_group_waiting_retries": MetricInfo(
+        "gauge",
+        ("group",),
+        "A share group's delayed jobs and scheduled retries, reported by its coordinator. "
+        "It is counted after each scrape, for the next one.",
+    ),
     "nebula_group_deleted_jobs": MetricInfo(
         "counter",
         ("group", "topic"),

@@ -120,6 +120,12 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
     Panel("Share group records in flight", "short", (
         (f"sum by (group, topic) (nebula_group_records_out{{{GROUP},{TOPIC}}})", "{{group}} {{topic}}"),
     ), "Records that share group members have acquired but not yet acknowledged."),
+    Panel("Dead letters", "short", (
+        (f"sum by (group) (nebula_group_dead_letters{{{GROUP}}}) or on () vector(0)", "{{group}}"),
+    ), "Dead letters that are neither resent nor deleted."),
+    Panel("Waiting retries", "short", (
+        (f"max by (group) (nebula_group_waiting_retries{{{GROUP}}}) or on () vector(0)", "{{group}}"),
+    ), "Jobs of share groups that have failed or were postponed, and are not due yet."),
     Panel("Jobs deleted by retention", "short", (
         (f"sum by (group, topic) (nebula_group_deleted_jobs_total{{{GROUP},{TOPIC}}}) or on () vector(0)",
          "{{group}} {{topic}}"),

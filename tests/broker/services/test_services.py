@@ -33,6 +33,7 @@ class ServiceTests(SynchronousTestCase):
             {
                 "mirrors": ["console"],
                 "tiers": ["console"],
+                "failures": ["console"],
                 "schedules": ["console", "rest"],
                 "registry": ["console", "rest"],
             },

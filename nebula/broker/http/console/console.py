@@ -21,6 +21,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
+from nebula.broker.failures.service import FailureCounts
 from nebula.broker.http.console.acl_actions import Granter
 from nebula.broker.http.console.actions import Actions
 from nebula.broker.http.console.calls import (
@@ -38,6 +39,7 @@ from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.cluster import ClusterHandlers
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.event_archive import ArchivedPeriod
+from nebula.broker.http.console.failures import FailureHandlers
 from nebula.broker.http.console.groups import GroupDetails, GroupHandlers
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
 from nebula.broker.http.console.merged_events import MergedEvents, recent_changes
@@ -53,6 +55,7 @@ from nebula.broker.http.console.responses.cluster import (
     ReaderResponse,
 )
 from nebula.broker.http.console.responses.events import ErrorText, WatchedResponse
+from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse
 from nebula.broker.http.console.responses.lists import ResponseTime
 from nebula.broker.http.console.responses.mirrors import MirroredPartitionRow, MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
@@ -127,6 +130,7 @@ class Console(NodeService):
         tier_status: Callable[[str], TierStatus],
         mirror_statuses: MirrorStatuses,
         schedules: Schedules,
+        failures: FailureCounts,
     ) -> None:
         """:param links: the links to the other nodes. :param hand_over: transfers this node's leaderships.
         :param tell: records an event: its type, and what was done by whom.
@@ -146,9 +150,7 @@ class Console(NodeService):
         self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
         permissions = AclHandlers(self._snapshot, authorizer, self._clock, lambda node: calls.ask(node, list_used_acls))
         group_details = GroupDetails(cluster, settings, calls)
-        tier_handlers = TierHandlers(
-            self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic)
-        )
+        tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
         self._answers = PathHandlers(
             snapshot=self._snapshot,
             events=events,
@@ -162,9 +164,10 @@ class Console(NodeService):
             permissions=permissions,
             chaos=chaos,
             group_details=group_details,
-            tiers=tier_handlers,
+            tiers=tiers,
             mirror_statuses=mirror_statuses,
             schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
+            failures=FailureHandlers(failures, authorizer, settings.console_values),
         )
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._followers.send_updates)
@@ -401,11 +404,12 @@ class PathHandlers:
         tiers: TierHandlers,
         mirror_statuses: MirrorStatuses,
         schedules: ScheduleHandlers,
+        failures: FailureHandlers,
     ) -> None:
         """`permissions_of` returns a reader's permissions, and `me` also the details of the connection."""
         self._snapshot, self._events = snapshot, events
         self._permissions_of, self._readers = permissions_of, readers
-        self._identity, self._wall_ms = identity, wall_ms
+        self._identity, self._wall_ms, self._failures = identity, wall_ms, failures
         calls = links.peer_calls
         self._groups = GroupHandlers(
             snapshot,
@@ -431,9 +435,8 @@ class PathHandlers:
             "schedules": schedules.rows,
             "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
             "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
-            "groups": lambda query, reader: self._groups.rows(
-                query, lambda name: readers.sees(reader, Resource.GROUP, name), pace()
-            ),
+            "groups": lambda query, reader: self._group_rows(query, reader, pace()),
+            "failures": failures.rows,
             "transactions": lambda query, reader: transactions(
                 snapshot,
                 lambda node: calls.ask(node, list_open_transactions),
@@ -458,7 +461,7 @@ class PathHandlers:
             "topics": self._topic,
             "schedules": schedules.one,
             "tiers": lambda name, _query, _reader: tiers.one(name),
-            "groups": lambda name, query, _reader: self._groups.one(name, current=one(query, "current") == "1"),
+            "groups": self._group,
         }
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
@@ -490,6 +493,16 @@ class PathHandlers:
         is_open = topic is not None and not topic.copies_offsets
         is_permitted = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
         response["may_publish"] = is_open and is_permitted
+        return response
+
+    async def _group_rows(self, query: Query, reader: Caller, pace: Pace) -> GroupsResponse:
+        seen = partial(self._readers.sees, reader, Resource.GROUP)
+        return await self._groups.rows(query, seen, pace, await self._failures.letters_by_group())
+
+    async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
+        is_current = one(query, "current") == "1"
+        response = await self._groups.one(name, is_current)
+        await self._failures.add_to(response, reader, is_current)
         return response
 
     def _overview(self, reader: Caller) -> ClusterResponse:

@@ -74,9 +74,15 @@ class GroupHandlers:
             for row in self._snapshot.news[name].groups.values():
                 yield name, row
 
-    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> GroupsResponse:
-        """The list. `seen`: may the reader know of this group?"""
-        mine = [_row(name, report) async for name, report in pace.through(self._all(), 4) if seen(report["group"])]
+    async def rows(
+        self, query: Query, seen: Callable[[str], bool], pace: Pace, letters: Callable[[str], int | None]
+    ) -> GroupsResponse:
+        """The list. `seen`: may the reader know of this group? `letters` gives a group's dead letters."""
+        mine = [
+            _row(name, report, letters(report["group"]))
+            async for name, report in pace.through(self._all(), 4)
+            if seen(report["group"])
+        ]
         numbers, rows = table(mine, "group", query)
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
 
@@ -164,14 +170,16 @@ class GroupHandlers:
             "coordinator": coordinator,
             "configs": self._details.configs(name, protocol),
             "queue": await self._details.queue(name, found["partitions"]) if protocol == "share" else None,
+            "failures": None,
         }
 
 
-def _row(coordinator: NodeName, report: GroupReport) -> ConsumerGroupRow:
+def _row(coordinator: NodeName, report: GroupReport, dead_letters: int | None) -> ConsumerGroupRow:
     return {
         **report,
         "topics": list(report["topics"]),
         "coordinator": coordinator,
         "partitions": report.get("partitions"),
         "held_up": report.get("held_up"),
+        "dead_letters": dead_letters,
     }

@@ -29,6 +29,7 @@ from nebula.records.letters import (
     WriterAccess,
     access_of_writers,
     origin_of,
+    resend_group,
     untrusted_text,
 )
 from nebula.records.lines import BASE64
@@ -106,7 +107,7 @@ class RecordActions:
         """Publish dead letters to their original topics.
         The group TOPIC-resent records the progress, as for `nebula topic resend`."""
         topic = self._topic(text(body, "topic"), reader, Operation.READ)
-        self._check(reader, Operation.READ, Resource.GROUP, f"{topic.name}-resent")
+        self._check(reader, Operation.READ, Resource.GROUP, resend_group(topic.name))
         if not doing:
             return _resend_outcome(topic.name, *await self._pending(topic, reader), doing)
         if topic.name in self._resending:
@@ -123,7 +124,7 @@ class RecordActions:
 
     async def _pending(self, topic: Topic, reader: Caller) -> tuple[list[PendingLetter], bool]:
         """The next letters, and whether a limit was reached before the end of the topic."""
-        committed = await self._offsets.committed(f"{topic.name}-resent", topic.name)
+        committed = await self._offsets.committed(resend_group(topic.name), topic.name)
         letters: list[PendingLetter] = []
         size, access_to = 0, cache(lambda target: access_of_writers(self._rules(topic.name), self._rules(target)))
         for partition in range(len(topic.partitions)):
@@ -181,7 +182,7 @@ class RecordActions:
         return [TopicRule(each.principal, each.host, each.operation.name.lower(), each.allow) for each in rules]
 
     async def _send(self, topic: str, letters: list[PendingLetter], reader: Caller) -> None:
-        group = f"{topic}-resent"
+        group = resend_group(topic)
         progress: dict[int, Offset] = {}
         try:
             for letter in letters:

@@ -18,6 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.failures.service import FailureCounts
 from nebula.broker.http.console import partition_search, search
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
@@ -94,8 +95,20 @@ class ConsoleCase(SynchronousTestCase):
             transactions=broker.transactions,
             schemas=broker.schemas,
         )
-        schedules = Schedules(delivery, node.replicas, broker.authorizer, node.peer_calls, broker.turns)
+        self.schedules = schedules = Schedules(
+            delivery, node.replicas, broker.authorizer, node.peer_calls, broker.turns
+        )
         schedules.serve_peers()
+        self.failures = FailureCounts(
+            cluster=node.cluster,
+            replicas=node.replicas,
+            groups=node.groups,
+            lag=lag,
+            calls=node.peer_calls,
+            jobs=JobsAtOnce(),
+            turns=broker.turns,
+        )
+        self.failures.serve_peers()
         self.console = Console(
             reporter,
             group_reports,
@@ -118,6 +131,7 @@ class ConsoleCase(SynchronousTestCase):
             tier_status=lambda _topic: {"url": "", "partitions": []},
             mirror_statuses=lambda: succeed([]),
             schedules=schedules,
+            failures=self.failures,
         )
         if "login" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")
@@ -203,6 +217,7 @@ class ConsoleTests(ConsoleCase):
             "topics/NAME": {},
             "groups": {},
             "groups/NAME": {},
+            "failures": {},
             "transactions": {},
             "nodes": {},
             "history": {},
@@ -282,7 +297,7 @@ class ConsoleTests(ConsoleCase):
         answers = GroupHandlers(snapshot, mock.Mock(), mock.Mock())
         self.assertEqual(answers.incomplete(), "n1 has not reported all groups yet.")
         snapshot.heard = frozenset()
-        listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns)))
+        listed = Deferred.fromCoroutine(answers.rows({}, lambda _name: True, Pace(self.node.broker.turns), len))
         self.assertEqual(self.wait(listed)["incomplete"], "n1 has not reported all groups yet.")
         snapshot.health = {}  # the first round is over, and nobody has told of a replica
         self.assertEqual(answers.incomplete(), "Not all nodes have reported their groups yet.")

@@ -468,6 +468,7 @@ nebula topic describe shop.celery -o json
 """, since=SIXTH),
     Step("nebula schedule list nothing", status=1, since=SIXTH),
     *(get(path, since=SIXTH) for path in ("/topics/later/schedules", "/api/schedules?q=later", "/api/schedules/later")),
+    get("/api/failures", since=EIGHTH),
     send("POST", "/topics/cancelled/schedules?at=@4000000000&id=d&key=k&header=h=v", "posted", "text/plain",
          since=SIXTH),
     send("DELETE", "/topics/cancelled/schedules?id=b", "", since=SIXTH),

@@ -1,4 +1,4 @@
-"""The response types of /api/groups, /api/groups/NAME and /api/transactions."""
+"""The response types of /api/groups, /api/groups/NAME, /api/failures and /api/transactions."""
 
 from __future__ import annotations
 
@@ -32,6 +32,7 @@ class ConsumerGroupRow(GroupSummary):
 
     members: Annotated[int, "the number of members"]
     partitions: Annotated[int | None, "the number of partitions that `lag` covers"]
+    dead_letters: Annotated[int | None, "its dead letters that are not resent, up to ten seconds ago"]
 
 
 class GroupsResponse(PageNumbers):
@@ -69,6 +70,62 @@ class QueueReport(QueueCounts):
     dead_letter_topic: Annotated[str | None, "the topic for jobs that are given up"]
 
 
+class DeadLetterTopic(TypedDict):
+    """A topic that holds dead letters of a group."""
+
+    topic: Annotated[str, "the dead letter topic"]
+    letters: Annotated[int, "the group's letters in it that are not resent"]
+
+
+class DeadLetterError(DeadLetterTopic):
+    """The dead letters of a group in one topic whose errors differ only in their numbers."""
+
+    pattern: Annotated[
+        str,
+        "the error with `#` for each number. If there are many errors, it is only the type, or empty for all others",
+    ]
+    error: Annotated[str, "the beginning of the newest letter's error"]
+    newest_ms: Annotated[int, "the time of the newest letter, in milliseconds since 1970"]
+
+
+class FailureNumbers(TypedDict):
+    """The failures of a group."""
+
+    dead_letters: Annotated[int, "its dead letters that are neither resent nor deleted, in all dead letter topics"]
+    waiting_retries: Annotated[
+        int | None, "its delayed jobs and scheduled retries; null if they are unknown, or it is no share group"
+    ]
+    topics: Annotated[list[DeadLetterTopic], "the topics that hold the letters, as far as you may see them"]
+
+
+class GroupFailures(FailureNumbers):
+    """The failures of a group, with their errors."""
+
+    errors: Annotated[list[DeadLetterError], "the 20 most frequent errors, in the topics that you may read"]
+    uncounted: Annotated[int, "partitions of dead letter topics whose letters may be missing from the counts"]
+
+
+class FailureRow(FailureNumbers):
+    """A group with dead letters or waiting retries."""
+
+    group: Annotated[str, "the group id; empty for consumers without a group"]
+
+
+class ExpiringTopic(TypedDict):
+    """A dead letter topic that deletes its letters by the cluster's default retention."""
+
+    topic: Annotated[str, "the dead letter topic"]
+    retention_ms: Annotated[int, "the age at which its letters are deleted"]
+
+
+class FailuresResponse(PageNumbers):
+    """The groups that have dead letters or waiting retries."""
+
+    rows: Annotated[list[FailureRow], "sorted by name, unless `sort` is given"]
+    uncounted: Annotated[int, "partitions of dead letter topics whose letters may be missing from the counts"]
+    expiring: Annotated[list[ExpiringTopic], "the dead letter topics without a `retention.ms` of their own"]
+
+
 class GroupResponse(GroupSummary):
     """A group with its members, lag and rebalances."""
 
@@ -81,6 +138,7 @@ class GroupResponse(GroupSummary):
     history: Annotated[LagSeries, "the lag of the last hour"]
     configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
     queue: Annotated[QueueReport | None, "only for share groups, once the cluster is at level 5"]
+    failures: Annotated[GroupFailures | None, "its dead letters and waiting retries"]
 
 
 class TransactionRow(TypedDict):

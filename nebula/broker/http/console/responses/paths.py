@@ -14,7 +14,12 @@ from nebula.broker.http.console.responses.cluster import (
     TimelineResponse,
 )
 from nebula.broker.http.console.responses.events import EventsResponse
-from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse, TransactionsResponse
+from nebula.broker.http.console.responses.groups import (
+    FailuresResponse,
+    GroupResponse,
+    GroupsResponse,
+    TransactionsResponse,
+)
 from nebula.broker.http.console.responses.mirrors import MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
 from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
@@ -53,6 +58,7 @@ class ApiPages(TypedDict):
     ]
     mirrored: Annotated[PageResponse[MirroredResponse], LIST | {"mirror": "the name of the mirror"}]
     groups: Annotated[PageResponse[GroupsResponse], LIST]
+    failures: Annotated[PageResponse[FailuresResponse], LIST]
     transactions: Annotated[PageResponse[TransactionsResponse], LIST]
     raft: Annotated[
         PageResponse[RaftResponse],

@@ -5,7 +5,7 @@ import { html, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
 import { clock, count, local, plural, quoted, short, span } from "./format.js";
 import { Plot } from "./plot.js";
-import { Queue, Resend } from "./queues.js";
+import { DeadLetters, Queue, Resend } from "./queues.js";
 import { to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
 import { Ask, Command, Copy, List, Sheet, Sign, State, Table, Tabs, Wrong, NoRight, useWide } from "./ui.js";
@@ -41,6 +41,7 @@ const COLUMNS = [
   { key: "members", name: "Members", num: count, wide: true },
   { key: "lag", name: "Lag", num: short },
   { key: "seconds", name: "Time lag", num: true, show: (row) => html`<${Behind} row=${row} />` },
+  { key: "dead_letters", name: "Dead letters", num: true, show: (row) => html`<span class=${row.dead_letters ? "warn" : "soft"}>${short(row.dead_letters)}</span>` },
   { key: "trend", name: "Trend", wide: true, sorts: false, show: (row) => html`<span class="nowrap">${TREND[row.trend] || "–"}</span>` },
   { key: "topics", name: "Topics", wide: true, sorts: false, show: (row) => row.topics.map((topic, at) => html`${at ? ", " : ""}<a href=${to(["topics", topic])}>${topic}</a>`) },
   { key: "trouble", name: "Problem", wide: true, sorts: false, show: (row) => html`<p class="warn problem">${rowProblem(row)}</p>` },
@@ -103,8 +104,8 @@ function Rebalance({ row: { at, text, seconds, members, members_after: after }, 
   return html`<li><time>${clock(at)}</time><${Sign} is=${running || seconds > 10 ? "warn" : "note"} word="" /><div><p>${text}</p><p class="soft">${outcome}</p></div></li>`;
 }
 
-/** @param {{group: any, reset?: (row: any) => void}} props */
-function Lag({ group, reset }) {
+/** @param {{group: any, reset?: (row: any) => void, resend?: (topic: string) => void}} props */
+function Lag({ group, reset, resend }) {
   const wide = useWide();
   /** The members of each partition; a share group may have several. @type {Map<string, string[]>} */
   const readers = new Map();
@@ -113,6 +114,7 @@ function Lag({ group, reset }) {
       for (const at of partitions) readers.get(`${topic}-${at}`)?.push(nameOf(member)) || readers.set(`${topic}-${at}`, [nameOf(member)]);
   const who = (names) => (!names ? html`<span class="soft">unassigned</span>` : names.length > 2 ? plural(names.length, "member") : names.join(", "));
   return html`<div class="grid over group"><div class="stack"><${Members} group=${group} />
+      ${group.failures?.dead_letters > 0 && html`<${DeadLetters} group=${group} resend=${resend} />`}
       <${Sheet} title="Partitions"><${Table} caption="Partitions" rows=${group.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
         { key: "p", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition, offset: row.committed, order: "oldest" })} title="The next records">${row.topic}-${row.partition}</a>` },
         { key: "committed", name: "Committed offset", num: count, wide: true }, { key: "end", name: "End offset", num: count, wide: true },
@@ -135,11 +137,13 @@ function Group({ name, tab, writes }) {
   const { value: group, error } = useWatch(`/api/groups/${encodeURIComponent(name)}`);
   const [open, setOpen] = useState("");
   const [start, setStart] = useState(null);
+  const [resending, setResending] = useState("");
   if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/groups">All groups</a></p>`;
   if (!group) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
   const { queue, configs = [] } = group;
   const reset = (row) => (setStart(row), setOpen("reset"));
   const close = () => setOpen("");
+  const resend = writes ? setResending : undefined;
   const onlyDelayed = queue && !queue.ready && !queue.uncounted && !group.members.length; // they count as lag, but no worker could take them
   const problem = onlyDelayed ? "" : problemOf(group, group.members.length);
   return html`<div class="title"><h1>${name}</h1><small>${summary(group)}</small>
@@ -147,9 +151,9 @@ function Group({ name, tab, writes }) {
     ${problem && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="warn" word="" /> ${problem}</p>`}
     ${configs.length > 0 && html`<${Tabs} label=${name} at=${tab || "status"} tabs=${[["status", queue ? "Jobs" : "Lag and members", to(["groups", name])], ["settings", "Configs", to(["groups", name, "settings"])]]} />`}
     ${tab === "settings" && configs.length ? html`<${Configs} kind="group" name=${name} configs=${configs} writes=${writes} />`
-      : queue ? html`<div class="grid parts queue"><${Queue} group=${group} resend=${writes ? () => setOpen("resend") : undefined} /><${Members} group=${group} /></div>`
-      : html`<${Lag} group=${group} reset=${writes ? reset : undefined} />`}
-    ${open === "reset" && html`<${Reset} group=${group} start=${start} close=${close} />`}${open === "resend" && html`<${Resend} topic=${queue.dead_letter_topic} close=${close} />`}
+      : queue ? html`<div class="grid parts queue"><${Queue} group=${group} resend=${resend} /><${Members} group=${group} /></div>`
+      : html`<${Lag} group=${group} reset=${writes ? reset : undefined} resend=${resend} />`}
+    ${open === "reset" && html`<${Reset} group=${group} start=${start} close=${close} />`}${resending && html`<${Resend} topic=${resending} close=${() => setResending("")} />`}
     ${open === "delete" && html`<${Ask} title=${`Delete ${name}`} name="group-delete" press="Delete the group and its offsets" grave body=${{ group: name }} close=${close} done=${() => (location.hash = "#/groups")} />`}`;
 }
 

@@ -2,9 +2,8 @@
 /** A share group as a queue: its jobs by state, and dead letters that can be sent back. */
 
 import { html } from "./vendor/preact.js";
-import { count, plural, quoted, short, span } from "./format.js";
+import { clock, count, plural, quoted, short, span } from "./format.js";
 import { to } from "./route.js";
-import { useWatch } from "./store.js";
 import { Ask, Command, Sheet, Table } from "./ui.js";
 
 /** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
@@ -21,27 +20,47 @@ export const tracebackOf = (record) => record.headers.findLast(({ name }) => nam
 
 /** @param {{topic: string, close: () => void}} props */
 export const Resend = ({ topic, close }) => html`<${Ask} title=${`Send back the dead letters in ${topic}`} name="topic-resend" press="Send back" body=${{ topic }} close=${close} stays>
-  <p class="soft">Fix the cause of the failures first. This sends every letter that was not sent yet, whatever a search shows. The letters stay in this topic, and the group ${topic}-resent records which of them were sent back.</p></${Ask}>`;
+  <p class="soft">Fix the cause of the failures first. This sends every letter that was not sent yet, also those of other groups, whatever a search shows. The letters stay in this topic, and the group ${topic}-resent records which of them were sent back.</p></${Ask}>`;
 
-/** @param {{topic: string, resend?: () => void}} props */
-function DeadLetters({ topic, resend }) {
-  const { value } = useWatch(`/api/topics/${encodeURIComponent(topic)}`);
-  const total = value?.partitions.reduce((sum, partition) => sum + (partition.records ?? NaN), 0);
-  return html`<p class="row"><span><a href=${to(["topics", topic])}>${topic}</a>${Number.isFinite(total) ? ` holds ${plural(total, "dead letter")}.` : ""}</span>
-    ${resend && total > 0 && html`<button type="button" onClick=${resend}>Send back…</button>`}</p>`;
+/** The letters that have an error like this one. The search needs a part without numbers and without "=". @param {any} row */
+function ErrorLink({ row: { topic, pattern, error } }) {
+  const header = pattern.split(/[#=]/).reduce((longest, part) => (part.length > longest.length ? part : longest));
+  return html`<a style="overflow-wrap:anywhere" href=${to(["topics", topic], header ? { header } : {})}>${pattern ? error : "Other errors"}</a>`;
 }
 
-/** @param {{group: any, resend?: () => void}} props */
+/** @type {import("./ui.js").Column[]} */
+const ERRORS = [
+  { key: "error", name: "Newest error of its kind", show: (row) => html`<${ErrorLink} row=${row} />` },
+  { key: "letters", name: "Letters", num: count },
+  { key: "topic", name: "Topic", wide: true, show: (row) => row.topic },
+  { key: "newest_ms", name: "Newest", wide: true, show: (row) => html`<span class="nowrap">${clock(row.newest_ms / 1000)}</span>` },
+];
+
+/** A group's dead letters by topic and by error. @param {{group: any, resend?: (topic: string) => void}} props */
+export function DeadLetters({ group: { group, queue, failures }, resend }) {
+  const { dead_letters: total, uncounted, topics, errors } = failures;
+  const unlisted = total - errors.reduce((sum, row) => sum + row.letters, 0);
+  return html`<${Sheet} title="Dead letters" more=${uncounted ? `${plural(uncounted, "partition")} not counted` : ""}>
+    ${topics.map(({ topic, letters }) => html`<p class="row" style="margin-bottom:8px"><span><a href=${to(["topics", topic])}>${topic}</a> holds ${plural(letters, "dead letter")} of this group.</span>
+      ${resend && html`<button type="button" onClick=${() => resend(topic)}>Send back…</button>`}</p>`)}
+    ${errors.length > 0 && html`<${Table} caption="Dead letters by error" columns=${ERRORS} rows=${errors} id=${(row) => `${row.topic} ${row.pattern}`} />`}
+    ${unlisted > 0 && html`<p class="soft">The errors of ${plural(unlisted, "letter")} are not listed${errors.length ? "" : ", because you may not read them here"}.</p>`}
+    ${!total && html`<p class="soft">${uncounted ? "None was found so far." : "None is waiting to be sent back."}</p>`}
+    ${queue && !queue.dead_letter_topic && html`<p class="soft" style="margin:8px 0">Jobs that the broker gives up are not recorded${queue.given_up ? `: ${count(queue.given_up)} under the current leaders` : ""}. To keep them in a topic:</p>
+      <${Command} text=${`nebula topic create dlq.jobs -c errors.deadletterqueue.group.enable=true -c retention.ms=-1\nnebula group alter ${quoted(group)} -c errors.deadletterqueue.topic.name=dlq.jobs -c errors.deadletterqueue.copy.record.enable=true`} />`}</${Sheet}>`;
+}
+
+/** @param {{group: any, resend?: (topic: string) => void}} props */
 export function Queue({ group, resend }) {
-  const { queue } = group;
+  const { queue, failures } = group;
   const counted = queue.partitions.length > 0;
-  const fact = (name, number, more) => html`<div class="fact"><dt>${name}</dt><dd>${counted ? short(number) : "–"}</dd><dd class="more">${more}</dd></div>`;
+  const fact = (name, number, more) => html`<div class="fact"><dt>${name}</dt><dd>${short(number)}</dd><dd class="more">${more}</dd></div>`;
+  const onlyDelayed = queue.next_due_s != null && failures.waiting_retries === queue.delayed;
   return html`<${Sheet} title="Jobs" more=${queue.uncounted ? `${plural(queue.uncounted, "partition")} not counted` : ""}><dl class="facts">
-        ${fact("Ready", queue.ready, group.trouble && group.members.length ? "due, but not acquired" : "waiting for a worker")}${fact("Running", queue.running, `acquired by ${plural(group.members.length, "worker")}`)}
-        ${fact("Delayed", queue.delayed, queue.next_due_s == null ? "released with a delay" : `the next is due in ${span(queue.next_due_s)}`)}${fact("Given up", queue.given_up, "rejected or out of deliveries, under the current leaders")}</dl></${Sheet}>
-    <${Sheet} title="Dead letters">${queue.dead_letter_topic ? html`<${DeadLetters} topic=${queue.dead_letter_topic} resend=${resend} />`
-      : html`<p class="soft" style="margin-bottom:8px">Jobs that are given up are not recorded. To keep them in a topic:</p>
-        <${Command} text=${`nebula topic create dlq.jobs -c errors.deadletterqueue.group.enable=true\nnebula group alter ${quoted(group.group)} -c errors.deadletterqueue.topic.name=dlq.jobs -c errors.deadletterqueue.copy.record.enable=true`} />`}</${Sheet}>
+        ${fact("Ready", counted ? queue.ready : null, group.trouble && group.members.length ? "due, but not acquired" : "waiting for a worker")}${fact("Running", counted ? queue.running : null, `acquired by ${plural(group.members.length, "worker")}`)}
+        ${fact("Waiting retries", failures.waiting_retries, onlyDelayed ? `the next is due in ${span(queue.next_due_s)}` : "failed or postponed, and not due yet")}
+        ${fact("Dead letters", failures.dead_letters || (failures.uncounted ? null : 0), `${failures.uncounted ? "or more; " : ""}failed for good, and not sent back`)}</dl></${Sheet}>
+    <${DeadLetters} group=${group} resend=${resend} />
     ${counted && html`<${Sheet} title="Partitions"><${Table} caption="Jobs by partition" rows=${queue.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
       { key: "partition", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition })}>${row.topic}-${row.partition}</a>` },
       { key: "ready", name: "Ready", num: count }, { key: "running", name: "Running", num: count }, { key: "delayed", name: "Delayed", num: count },

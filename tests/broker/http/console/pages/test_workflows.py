@@ -148,6 +148,41 @@ class WorkflowTests(BrowserTestCase):
         self.looked.go("#/schemas/missing")
         self.see("Subject 'missing' not found")
 
+    def test_dead_letters_by_error(self) -> None:
+        """Broken: the letters of a failing handler are not on their group's page, or cannot be found or sent back."""
+
+        def call(job):
+            raise (
+                LookupError(f"no customer {job.offset}")
+                if job.offset < 12
+                else ConnectionError("hooks.example is down")
+            )
+
+        self.client.create_topic("hooks", 1)
+        self.client.publish_many("hooks", [(None, "job")] * 15)
+        self.client.run(call, "hooks", group="webhooks", protocol="share", tries=1, timeout=1)
+        self.client.run(call, "hooks", group="archive", tries=1, timeout=1)
+        self.looked.go("#/groups")
+        self.page.get_by_role("row", name="webhooks").get_by_role("cell", name="15", exact=True).wait_for()
+        self.looked.check_view("groups-with-letters")
+        for group in ("archive", "webhooks"):
+            self.looked.go(f"#/groups/{group}")
+            self.page.get_by_role("heading", name=group).wait_for()
+            self.see("holds 15 dead letters of this group")
+            self.assertEqual(
+                self.page.get_by_role("table", name="by error").locator("td.num").all_inner_texts(), ["12", "3"]
+            )
+            self.looked.check_view(f"letters-{group}")
+        self.page.get_by_role("link", name="ConnectionError").click()
+        self.see("hooks.example is down")
+        self.assertNotIn("no customer", self.page.locator("main").inner_text())
+        self.looked.go("#/groups/webhooks")
+        self.press("Send back…")
+        self.see("30 records would be sent back to hooks")
+        self.press("Send back")
+        self.press("Done")
+        self.see("None is waiting to be sent back")
+
     def test_queue(self) -> None:
         """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
         broker().stuck_queue("mails").close()

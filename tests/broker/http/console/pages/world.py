@@ -445,6 +445,7 @@ class World:
             "caught_up_in_s": 240.0 if place % 4 == 0 else None,
             "trouble": trouble,
             "held_up": False,
+            "dead_letters": 0,
         }
 
     def group(self, name: str) -> Answer:
@@ -542,6 +543,7 @@ class World:
             "topics": [topic],
             "configs": [],
             "queue": None,
+            "failures": {"dead_letters": 0, "waiting_retries": None, "topics": [], "errors": [], "uncounted": 0},
             "current": False,
             "waits_for": [],
             "waits_s": None,

@@ -1,0 +1,53 @@
+"""WaitingRetries: counts the waiting retries of the share groups that this node coordinates."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from twisted.internet.defer import TimeoutError
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.failures.calls import CALL_S
+from nebula.broker.failures.measurement import MAX_WAIT_S, Measurement
+from nebula.broker.process.clock import with_timeout
+from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.schedules.calls import get_schedule_status
+from nebula.cluster.groups.share import ShareGroup
+from nebula.model import NebulaError
+from nebula.records.retries import retry_topic
+
+
+class WaitingRetries:
+    """`counts` is renewed whenever `measurement` runs."""
+
+    def __init__(self, cluster: ClusterView, groups: Coordinators, lag: LagWatch, turns: Turns) -> None:
+        self._cluster, self._groups, self._lag, self._turns = cluster, groups, lag, turns
+        self.counts: dict[str, int | None] = {}
+        """By group; None if its retry topic is unavailable. Its delayed jobs are as old as its lag."""
+        self.measurement = Measurement(turns.clock, self._step)
+
+    async def scheduled(self, group: str) -> int | None:
+        """The pending schedules of a group's retry topic; None if they are unknown. Any node can ask."""
+        topic = self._cluster.state.topics.schedules_of(retry_topic(group))
+        if topic is None:
+            return 0
+        asked = self._cluster.ask_leader(topic.partitions[0].group, get_schedule_status, topic.name, 0)
+        try:
+            return (await with_timeout(self._turns.clock, CALL_S, asked))["pending"]
+        except (NebulaError, TimeoutError):
+            return None
+
+    async def _step(self) -> bool:
+        pace, delayed, counts = Pace(self._turns), Counter[str](), dict[str, int | None]()
+        await self._lag.settled(MAX_WAIT_S / 2)
+        async for row in pace.through(self._lag.rows(), 1):
+            delayed[row.group] += row.delayed
+        for shard in self._groups.shards():
+            async for name, group in pace.through(shard.groups.items(), 5):
+                if isinstance(group, ShareGroup):
+                    scheduled = await self.scheduled(name)
+                    counts[name] = None if scheduled is None else scheduled + delayed[name]
+        self.counts = counts
+        return False

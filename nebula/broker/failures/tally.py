@@ -1,0 +1,130 @@
+"""LetterTally: the dead letters of one partition, by group and error."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from nebula.broker.process.jobs import Job
+from nebula.model import Buffer, InvalidBatch, Offset
+from nebula.records.batch import walk
+from nebula.records.letters import failure_of
+from nebula.records.record import read_records
+from nebula.records.tier_objects import AbortedRow
+
+SPAN_BYTES = 4 << 20
+"""The bytes of a log whose counts are kept together. If the first offset moves into a span, that is read again."""
+MAX_ERROR_LENGTH, MAX_GROUP_LENGTH = 200, 1000
+MAX_PATTERNS, MAX_TYPES, MAX_GROUPS = 50, 100, 1000
+"""The number of keys from which a new error is counted by its type, by its group, and without a group."""
+RECORDS_PER_STEP = 500
+NUMBER = re.compile(r"\b(?:0x)?[0-9a-f]*\d[0-9a-f]*(?:-[0-9a-f]{4,})*\b|\d+")
+"""A decimal or hexadecimal number, or a UUID."""
+
+
+class ErrorKey(NamedTuple):
+    group: str
+    pattern: str
+
+
+class ErrorCount(NamedTuple):
+    letters: int
+    newest_ms: int
+    error: str
+    """The error of the newest letter."""
+
+
+ErrorCounts = dict[ErrorKey, ErrorCount]
+
+
+def add_count(counts: ErrorCounts, key: ErrorKey, count: ErrorCount) -> None:
+    known = counts.get(key, count._replace(letters=0))
+    newest = count if count.newest_ms >= known.newest_ms else known
+    counts[key] = newest._replace(letters=known.letters + count.letters)
+
+
+def count_letters(
+    chunks: Iterable[Buffer], first: Offset, end: Offset, aborted: Sequence[AbortedRow]
+) -> Job[ErrorCounts]:
+    """Count the committed letters between two offsets."""
+    counts: ErrorCounts = {}
+    unrested = 0
+    for chunk in chunks:
+        for at, header in walk(chunk):
+            if header.is_control or (
+                header.is_transactional
+                and any(who == header.producer_id and low <= header.base_offset < high for who, low, high in aborted)
+            ):
+                continue
+            with suppress(InvalidBatch):  # no consumer can read it either
+                for record in read_records(chunk, at):
+                    if first <= record.offset < end and (failure := failure_of(record.headers)) is not None:
+                        error = failure.error[:MAX_ERROR_LENGTH].partition("\n")[0]
+                        key = ErrorKey(failure.group[:MAX_GROUP_LENGTH], NUMBER.sub("#", error))
+                        add_count(counts, key, ErrorCount(1, record.timestamp, error))
+                    if (unrested := (unrested + 1) % RECORDS_PER_STEP) == 0:
+                        yield
+    return counts
+
+
+@dataclass
+class CountedSpan:
+    """The letters from the offset `first` to before `end`."""
+
+    first: Offset
+    end: Offset
+    nbytes: int = 0
+    counts: ErrorCounts = field(default_factory=dict)
+
+
+class LetterTally:
+    """Counts by span, so that neither new letters nor a resend make a leader read all letters again."""
+
+    def __init__(self) -> None:
+        self._spans: list[CountedSpan] = []
+        """In the order of their offsets. There may be gaps between them."""
+        self._start: Offset = 0
+        self.totals: ErrorCounts = {}
+
+    def move_start(self, start: Offset) -> None:
+        """Count only the letters from this offset on."""
+        self._start = start
+        if self._spans and self._spans[0].first < start:
+            self._spans, self.totals = [span for span in self._spans if span.first >= start], {}
+            for span in self._spans:
+                for key, count in span.counts.items():
+                    add_count(self.totals, key, count)
+
+    def gaps(self, end: Offset) -> Iterator[tuple[Offset, Offset]]:
+        """The ranges of offsets before `end` that are not counted yet."""
+        at = self._start
+        for span in self._spans:
+            if at < span.first:
+                yield at, span.first
+            at = span.end
+        if at < end:
+            yield at, end
+
+    def add(self, first: Offset, end: Offset, nbytes: int, counts: ErrorCounts) -> None:
+        """Add the letters at the beginning of a gap."""
+        at = bisect_left(self._spans, first, key=lambda span: span.first)
+        if at and self._spans[at - 1].end == first and self._spans[at - 1].nbytes < SPAN_BYTES:
+            span = self._spans[at - 1]
+        else:
+            self._spans.insert(at, span := CountedSpan(first, end))
+        span.end, span.nbytes = end, span.nbytes + nbytes
+        for key, count in counts.items():
+            kept = self._bounded(key)
+            add_count(span.counts, kept, count)
+            add_count(self.totals, kept, count)
+
+    def _bounded(self, key: ErrorKey) -> ErrorKey:
+        """The key, or a more general one if there are too many. Errors can quote anything."""
+        for limit, pattern in (MAX_PATTERNS, key.pattern), (MAX_TYPES, key.pattern.partition(":")[0]), (MAX_GROUPS, ""):
+            if (candidate := ErrorKey(key.group, pattern)) in self.totals or len(self.totals) < limit:
+                return candidate
+        return ErrorKey("", "")

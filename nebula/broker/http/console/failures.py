@@ -1,0 +1,111 @@
+"""The handler of /api/failures, and the dead letters and waiting retries in the responses of /api/groups."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+
+from nebula.broker.coordinators.lag import ROUND_S
+from nebula.broker.failures.calls import LetterCount
+from nebula.broker.failures.service import FailureCounts
+from nebula.broker.http.console.responses.groups import (
+    DeadLetterError,
+    DeadLetterTopic,
+    ExpiringTopic,
+    FailureRow,
+    FailuresResponse,
+    GroupResponse,
+)
+from nebula.broker.http.console.tables import table
+from nebula.broker.http.source import Query
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.connection import Caller
+from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.cleaning import RetentionConfig
+from nebula.cluster.topics import Topic
+
+MAX_ERRORS = 20
+"""The errors that a group's page lists."""
+PAGE_AGE_S = 0.5
+"""The age of the counts on a group's page, which asks once a second."""
+
+
+class FailureHandlers:
+    """A user who may describe a group gets its counts. Errors are contents of records, and need `read` on the topic."""
+
+    def __init__(self, counts: FailureCounts, authorizer: Authorizer, shows_values: bool) -> None:
+        self._counts, self._may, self._shows_values = counts, authorizer.may, shows_values
+
+    async def letters_by_group(self) -> Callable[[str], int | None]:
+        """A function that gives a group's dead letters. It gives None for 0 if some partition is not counted."""
+        found, sums = await self._counts.dead_letters(None, ROUND_S), Counter[str]()
+        for each in found.counts:
+            sums[each.group] += each.letters
+        return lambda group: sums.get(group, None if found.uncounted else 0)
+
+    async def rows(self, query: Query, reader: Caller) -> FailuresResponse:
+        """The groups that have dead letters or waiting retries."""
+        found, retries = await self._counts.dead_letters(None, 0.0), await self._counts.waiting_retries(0.0)
+        by_group: dict[str, list[LetterCount]] = {group: [] for group, count in retries.items() if count}
+        for each in found.counts:
+            by_group.setdefault(each.group, []).append(each)
+        rows: list[FailureRow] = [
+            {
+                "group": group,
+                "dead_letters": sum(each.letters for each in counts),
+                "waiting_retries": retries.get(group),
+                "topics": self._topics(counts, reader),
+            }
+            for group, counts in by_group.items()
+            if self._may(reader, Operation.DESCRIBE, Resource.GROUP, group)
+        ]
+        numbers, page = table(rows, "group", query)
+        expiring = [each for each in map(_expiring, found.topics) if each and self._sees(reader, each["topic"])]
+        return {**numbers, "rows": page, "uncounted": found.uncounted, "expiring": expiring}
+
+    async def add_to(self, response: GroupResponse, reader: Caller, is_current: bool) -> None:
+        """Add a group's failures to its description."""
+        name, queue = response["group"], response["queue"]
+        found = await self._counts.dead_letters(name, 0.0 if is_current else PAGE_AGE_S)
+        topics = self._topics(found.counts, reader)
+        readable = {row["topic"] for row in topics if self._may(reader, Operation.READ, Resource.TOPIC, row["topic"])}
+        scheduled = None if queue is None or queue["uncounted"] else await self._counts.scheduled_retries(name)
+        response["failures"] = {
+            "dead_letters": sum(each.letters for each in found.counts),
+            "uncounted": found.uncounted,
+            "topics": topics,
+            "errors": _errors(each for each in found.counts if self._shows_values and each.topic in readable),
+            "waiting_retries": None if queue is None or scheduled is None else scheduled + queue["delayed"],
+        }
+
+    def _sees(self, reader: Caller, topic: str) -> bool:
+        return self._may(reader, Operation.DESCRIBE, Resource.TOPIC, topic)
+
+    def _topics(self, counts: Iterable[LetterCount], reader: Caller) -> list[DeadLetterTopic]:
+        sums = Counter[str]()
+        for each in counts:
+            sums[each.topic] += each.letters
+        return [{"topic": name, "letters": count} for name, count in sorted(sums.items()) if self._sees(reader, name)]
+
+
+def _errors(counts: Iterable[LetterCount]) -> list[DeadLetterError]:
+    """Add up the partitions' counts, and return the most frequent errors."""
+    rows: dict[tuple[str, str], DeadLetterError] = {}
+    for each in sorted(counts, key=lambda each: each.newest_ms):
+        earlier = rows.get((each.topic, each.pattern))
+        rows[each.topic, each.pattern] = {
+            "topic": each.topic,
+            "pattern": each.pattern,
+            "error": each.error,
+            "letters": each.letters + (earlier["letters"] if earlier else 0),
+            "newest_ms": each.newest_ms,
+        }
+    return sorted(rows.values(), key=lambda row: (-row["letters"], row["topic"], row["pattern"]))[:MAX_ERRORS]
+
+
+def _expiring(topic: Topic) -> ExpiringTopic | None:
+    """Describe a dead letter topic that deletes its letters only because of a default."""
+    policy = RetentionConfig.of(topic.configs)
+    if not policy.delete or policy.ms < 0 or "retention.ms" in topic.own or topic.copies_offsets:
+        return None
+    return {"topic": topic.name, "retention_ms": policy.ms}

@@ -1,0 +1,76 @@
+"""The dead letters and waiting retries of groups, as `nebula doctor` and `nebula explain` report them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from shlex import quote
+from typing import Any
+
+from nebula.cli.findings import Finding
+from nebula.cli.reports import fetch_report
+from nebula.errors.client import ClientError
+from nebula.errors.words import format_count, format_duration, join_names
+
+FAILURE_CHECKS = "dead_letters", "retries", "letter_retention"
+"""The checks of `nebula doctor` that have a finding for each group or topic."""
+LISTED_ERRORS = 5
+TIMEOUT_S = 5.0
+"""The nodes may have to read the letters first."""
+
+
+def failure_findings(client: Any, node: int | None) -> Iterator[Finding]:
+    """Name the groups with failures, and the topics whose letters expire. Neither changes the exit status."""
+    try:
+        report = fetch_report(client, "failures?sort=-dead_letters&rows=500", node, TIMEOUT_S) or {}
+    except ClientError as error:  # also from a node of an earlier release
+        yield Finding("unknown", "failures", None, f"not checked: {error.text or error.what}")
+        return
+    for row in report.get("rows", ()):
+        group = row["group"]
+        subject = f"The group {group} has" if group else "Consumers without a group have"
+        if row["dead_letters"]:
+            errors = f"`nebula explain {quote(group)}` lists their errors. " if group else ""
+            text = f"{subject} {_letters(row, report['uncounted'])}."
+            yield Finding("warn", "dead_letters", None, text, errors + _resend_advice(row))
+        if row["waiting_retries"]:
+            text = f"{subject} {format_count(row['waiting_retries'], 'job')} waiting for a retry."
+            yield Finding("warn", "retries", None, text, "The logs of its workers have the errors.")
+    for row in report.get("expiring", ()):
+        text = f"The topic {row['topic']} deletes dead letters after {format_duration(row['retention_ms'] / 1000)}."
+        todo = f"To keep them, run `nebula topic alter {row['topic']} -c retention.ms=-1`."
+        yield Finding("warn", "letter_retention", None, text, todo)
+    if report.get("uncounted"):
+        yield Finding("unknown", "failures", None, _uncounted(report["uncounted"]))
+    elif report.get("rows") == []:
+        yield Finding("ok", "failures", None, "no dead letters")
+
+
+def describe_failures(failures: Mapping[str, Any]) -> Iterator[str]:
+    """The lines of `nebula explain` for the field `failures` of a group's report."""
+    if failures["waiting_retries"]:
+        yield f"It has {format_count(failures['waiting_retries'], 'job')} waiting for a retry."
+    if failures["dead_letters"]:
+        yield f"It has {_letters(failures, failures['uncounted'])}."
+        errors = failures["errors"][:LISTED_ERRORS]
+        width = len(f"{errors[0]['letters']:,}") if errors else 0
+        for row in errors:
+            yield f"  {row['letters']:{width},}  {row['error'] if row['pattern'] else 'other errors'}"
+        if errors and (rest := failures["dead_letters"] - sum(row["letters"] for row in errors)):
+            yield f"  and {rest:,} more"
+        yield _resend_advice(failures)
+    elif failures["uncounted"]:
+        yield f"It may have dead letters: {_uncounted(failures['uncounted'])}."
+
+
+def _letters(row: Mapping[str, Any], uncounted: int) -> str:
+    topics = join_names([each["topic"] for each in row["topics"]]) if row["topics"] else "topics that you may not see"
+    return f"{'at least ' if uncounted else ''}{format_count(row['dead_letters'], 'dead letter')} in {topics}"
+
+
+def _resend_advice(row: Mapping[str, Any]) -> str:
+    topic = row["topics"][0]["topic"] if len(row["topics"]) == 1 else "TOPIC"
+    return f"Fix the cause, then run `nebula topic resend {topic} --yes`."
+
+
+def _uncounted(partitions: int) -> str:
+    return f"the letters in {format_count(partitions, 'partition')} could not be counted yet"
