@@ -151,6 +151,8 @@ INTERNAL_REPLICATION: Level = EIGHTH
 """The controller gives internal topics three replicas once the cluster has three machines."""
 FAILURE_COUNTS: Level = EIGHTH
 """The peer calls that count dead letters and waiting retries. Two nodes that support them use them at once."""
+RECURRING_SCHEDULES: Level = EIGHTH
+"""The declarations and progress records of recurring schedules."""
 
 
 class FinalizedLevel:

@@ -47,7 +47,7 @@ from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record
 from nebula.records.schedule_history import ScheduleHistory, TargetCopy
-from nebula.records.schedules import DELIVERY_ID, schedule_topic, target_of
+from nebula.records.schedules import PROGRESS, delivery_mark, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 
 MAX_RECORDS_IN_FLIGHT = 5000
@@ -370,6 +370,8 @@ class Rescue:
         return found
 
     def _name_surplus(self, tp: TopicPartition, keys: list[bytes]) -> None:
+        if target_of(tp.topic):
+            keys = [key for key in keys if not key.startswith(PROGRESS)]
         listed = join_faults([repr(key.decode(errors="replace")) for key in keys], ", ")
         if keys and target_of(tp.topic):
             self.notes.append(
@@ -480,10 +482,8 @@ class Rescue:
             return read()
         copy, present = self._target_copy(tp.topic)
         history = ScheduleHistory(copy, read())
-        delivered, keys = history.corrections(present)
         self.missing |= dict.fromkeys(history.losses(copy.name))
-        keys |= {history.pending[key].offset: key for key in history.pending.keys() - delivered}
-        return (record._replace(key=keys[record.offset]) for record in read() if record.offset in keys)
+        return history.remaining(read(), history.corrections(present))
 
     def _target_copy(self, name: str) -> tuple[TargetCopy, set[bytes | None]]:
         """The rescued part of a schedule topic's target, and its delivery IDs. Partitions that this node lacks count as
@@ -493,7 +493,7 @@ class Rescue:
         for tp, files in (row for row in self._survivor.partitions if row[0].topic == target):
             for record, state in classified_records(files, files.start.log_start):
                 if state in self._states:
-                    present.update(content for header, content in record.headers if header == DELIVERY_ID)
+                    present.add(delivery_mark(record.headers))
                 elif state == UNDECIDED:
                     ends.setdefault(tp.partition, record.offset)
             ends.setdefault(tp.partition, files.end.offset)

@@ -9,6 +9,7 @@ so an interrupted run can be repeated, also after producers have written to the 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from itertools import chain
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import Message, NebulaClient
@@ -17,8 +18,8 @@ from nebula.cluster.mirrors import MIRROR, mirror_origin
 from nebula.errors.client import ClientError, InvalidConfig
 from nebula.model import Offset
 from nebula.records.record import Record
-from nebula.records.schedule_history import Reconciliation, ScheduleHistory, TargetCopy, correction_note
-from nebula.records.schedules import DELIVERY_ID, schedule_topic
+from nebula.records.schedule_history import Reconciliation, ScheduleHistory, TargetCopy
+from nebula.records.schedules import delivery_mark, schedule_topic
 
 
 def _config(client: NebulaClient, topic: str, name: str) -> str:
@@ -65,14 +66,12 @@ def _decoded(text: str) -> TargetCopy:
 def _correct(client: NebulaClient, target: str, copy: TargetCopy, outcome: Reconciliation) -> None:
     name = schedule_topic(target)
     history = ScheduleHistory(copy, map(_record, client.consume(name, until_end=True)))
-    delivered, new_ids = history.corrections(set(_delivery_ids(client, target, history)))
-    sent = [client.publish_later(name, schedule_id, None) for schedule_id in delivered]
-    for record in _records_at(client, name, new_ids):
-        sent.append(client.publish_later(name, new_ids[record.offset], record.value, headers=record.headers))
-    for each in sent:
-        each.result()
-    if sent:
-        outcome.notes.append(correction_note(target, len(delivered), len(new_ids)))
+    corrections = history.corrections(set(_delivery_marks(client, target, history)))
+    stored = map(_record, _records_at(client, name, corrections.offsets))
+    for records in (chain.from_iterable(map(corrections.scheduled_again, stored)), corrections.removals()):
+        for sent in [client.publish_later(name, key, value, headers=headers) for key, value, headers in records]:
+            sent.result()
+    outcome.notes.extend(corrections.notes(target))
     outcome.failures.extend(history.losses(target))
 
 
@@ -86,15 +85,15 @@ def _record(message: Message) -> Record:
     )
 
 
-def _delivery_ids(client: NebulaClient, target: str, history: ScheduleHistory) -> Iterator[bytes | None]:
-    """The delivery IDs in the part of the target that can have the records of pending schedules and
+def _delivery_marks(client: NebulaClient, target: str, history: ScheduleHistory) -> Iterator[bytes | None]:
+    """The delivery marks in the part of the target that can have the records of pending schedules and
     unconfirmed deliveries."""
     if (since_ms := history.search_from_ms()) is None:
         return
     for partition, start in ClusterAccess(client).offsets_at(target, since_ms).items():
         first = max(start, history.confirmed_ends.get(partition, 0))
         for record in client.consume(target, partition, first, until_end=True):
-            yield from (content for header, content in record.headers if header == DELIVERY_ID)
+            yield delivery_mark(record.headers)
 
 
 def _records_at(client: NebulaClient, topic: str, offsets: Collection[Offset]) -> Iterator[Message]:

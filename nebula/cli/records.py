@@ -143,7 +143,7 @@ def produce(
         raise click.UsageError("--whole-rows applies to CSV files: add --csv")
     if normalize_json and not (as_json or as_table):
         raise click.UsageError("--normalize-json applies to JSON lines and CSV rows: add -J or --csv")
-    pairs = [_header(text) for text in headers]
+    pairs = [parse_header(text) for text in headers]
     delimiter = typed(unescape(key_delimiter)) if key_delimiter else None
     if messages:
         file = io.BytesIO(b"".join(typed(text) + b"\n" for text in messages))
@@ -186,7 +186,7 @@ def _print_notices(publisher: JsonPublisher, chose_spelling: bool) -> None:
         click.echo(f"ignored: {left_out}. A record's fields are key, value, headers, timestamp and partition", err=True)
 
 
-def _header(text: str) -> tuple[str, bytes]:
+def parse_header(text: str) -> tuple[str, bytes]:
     name, equals, value = text.partition("=")
     if not equals or not name:
         raise click.UsageError(f"-H {printable(typed(text))}: a header must be NAME=VALUE")

@@ -1,10 +1,11 @@
-"""`nebula schedule status|list|cancel|reconcile`: scheduled records that are pending or late."""
+"""`nebula schedule create|status|list|cancel|reconcile`: scheduled records, which may recur."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import click
@@ -13,13 +14,17 @@ from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
+from nebula.cli.record_lines import typed
+from nebula.cli.records import parse_header
+from nebula.client.core.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
 from nebula.cluster.configs import PROMOTION, UNFINISHED
-from nebula.errors import ClientError, NotAuthorised
+from nebula.errors import ClientError, InvalidArgument, NotAuthorised
 from nebula.errors.words import format_count
 from nebula.records.schedules import MAX_ID_BYTES, schedule_topic, target_of
 
 AT = "nebula.cli.schedules:"
 COMMANDS = {
+    "create": (AT + "create", "Schedule a record once, by a cron expression, or at an interval."),
     "status": (AT + "status", "Show how many scheduled records are pending and late."),
     "list": (AT + "list_", "List the schedules of a topic that are due first."),
     "cancel": (AT + "cancel", "Cancel scheduled records."),
@@ -29,11 +34,59 @@ COMMANDS = {
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def schedule() -> None:
-    """List and cancel scheduled records."""
+    """Create, list and cancel scheduled records."""
 
 
 def _time(moment: datetime | None) -> str | None:
     return None if moment is None else moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+@click.command()
+@click.argument("topic")
+@click.argument("schedule_id", metavar="ID")
+@click.option("-m", "--message", required=True, metavar="TEXT", help="The value of the record.")
+@click.option("-k", "--key", help="The key of the record.")
+@click.option("-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", help="Add this header to the record.")
+@click.option(
+    "--at",
+    metavar="TIME",
+    help="The due time, or the start of --cron or --every: a delay such as 10m, @SECONDS, @MILLISECONDS, or a date.",
+)
+@click.option("--cron", metavar="EXPRESSION", help="Deliver the record whenever this cron expression matches.")
+@click.option("--zone", metavar="NAME", help="The time zone of --cron, such as Europe/Berlin (UTC).")
+@click.option("--every", metavar="INTERVAL", help="Deliver the record at this interval, such as 10m.")
+@brokers_option
+def create(
+    topic: str,
+    schedule_id: str,
+    message: str,
+    key: str | None,
+    headers: tuple[str, ...],
+    at: str | None,
+    cron: str | None,
+    zone: str | None,
+    every: str | None,
+    brokers: Any,
+) -> None:
+    """Schedule a record for TOPIC. It replaces the pending schedule with this ID.
+
+    If that has the same --cron and --zone, or the same --every, its due time stays.
+    """
+    if at is None and cron is None and every is None:
+        raise click.UsageError("give the time of the delivery with --at, --cron or --every")
+    pairs, now_ms = [parse_header(text) for text in headers], int(time.time() * 1000)
+    try:
+        start = (
+            None if at is None else datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=due_ms_of_text(at, now_ms))
+        )
+        rule = RuleOptions(cron, zone, None if every is None else interval_of_text(every))
+        schedule_times(start, schedule_id, rule, now_ms)
+    except InvalidArgument as invalid:
+        raise click.UsageError(printable(invalid.text)) from None
+    with connect(brokers) as client:
+        record = None if key is None else typed(key), typed(message)
+        client.publish(topic, *record, headers=pairs, at=start, schedule_id=schedule_id, **rule._asdict())
+    click.echo(f"scheduled in {topic}: {printable(schedule_id)}", err=True)
 
 
 @click.command()
@@ -69,14 +122,20 @@ def status(topic: str | None, brokers: Any, output: str) -> int:
 @brokers_option
 @output_option
 def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
-    """List the pending schedules of TOPIC that are due first. This needs the permission to read TOPIC."""
+    """List the pending schedules of TOPIC that are due first, with the rules of those that recur.
+
+    This needs the permission to read TOPIC.
+    """
     with connect(brokers) as client:
         (found,) = client.schedules(topic, limit=limit)
         note_priority_topics(client, topic)
     if found.pending is None:
         click.echo(f"the schedules of {topic} are {found.state}: {found.error or 'try again shortly'}", err=True)
         return 1
-    rows = [{"id": each.id, "at": _time(each.at), "offset": each.offset} for each in found.next]
+    rows: list[dict[str, Any]] = [{"id": each.id, "at": _time(each.at), "offset": each.offset} for each in found.next]
+    if output == "json" or any(each.cron or each.every for each in found.next):
+        for row, each in zip(rows, found.next, strict=True):
+            row |= {"cron": each.cron, "zone": each.zone, "every_s": each.every and each.every.total_seconds()}
     show(rows, output, "no schedule can be listed" if found.pending else "no schedule is pending")
     if found.pending > len(rows):
         click.echo(f"{len(rows):,} of {format_count(found.pending, 'pending schedule')} listed", err=True)
@@ -88,9 +147,9 @@ def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @brokers_option
 def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
-    """Cancel the schedules of TOPIC with these IDs, which discards their records. An unknown ID is not an error.
+    """Cancel the schedules of TOPIC with these IDs, which discards their records and ends their recurrence.
 
-    Give a binary ID as `nebula schedule list` prints it.
+    An unknown ID is not an error. Give a binary ID as `nebula schedule list` prints it.
     """
     with connect(brokers) as client:
         client.schedules(topic, limit=0)  # a mistyped topic fails without a wait

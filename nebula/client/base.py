@@ -23,7 +23,7 @@ from nebula.client.core.building import Message, RecordValue
 from nebula.client.core.consumer import Consumer
 from nebula.client.core.dead_letters import PAUSE_S
 from nebula.client.core.group import GroupConsumer
-from nebula.client.core.schedules import When, schedule_record, topic_for_schedules
+from nebula.client.core.schedules import Interval, RuleOptions, When, Zone, schedule_record, topic_for_schedules
 from nebula.client.core.transactions import ABORT_S
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
@@ -147,6 +147,9 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         timeout: float | None = None,
         at: When | None = None,
         schedule_id: str | None = None,
+        cron: str | None = None,
+        zone: Zone | None = None,
+        every: Interval | None = None,
     ) -> Awaitable[Published]:
         """Publish a record, wait until a majority has it, and return ``{"partition": p, "offset": o}``.
 
@@ -155,18 +158,25 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         record that was not sent yet.
 
         :param at: deliver the record to the topic at this time:
-            a datetime, a timedelta from now, or seconds since 1970.
+            a datetime, a timedelta from now, or seconds since 1970. With `cron` or `every`, the start.
         :param schedule_id: names the schedule, for `cancel_schedule`.
             It replaces the topic's pending schedule with that ID.
+        :param cron: deliver the record whenever this expression matches, such as ``"0 3 * * *"``. It needs a
+            `schedule_id`. Publishing the same rule again keeps the due time, so each process may do it at its start.
+        :param zone: the time zone of `cron`, such as ``"Europe/Berlin"``; UTC by default.
+        :param every: like `cron`, for an interval: a timedelta or seconds. The first delivery follows one interval.
         :raises nebula.errors.DeliveryTimeout: the timeout expired, and the record was not stored.
         :raises nebula.errors.DeliveryUnknown: the timeout expired, and the record may have been stored.
         """
         required(value, "publish")
         if PASSING and (letter := take_letter(headers)) is not None:
             return letter.store(topic, headers, partition, timestamp_ms, timeout)
-        if at is not None or schedule_id is not None:
+        if at is not None or schedule_id is not None or cron is not None or zone is not None or every is not None:
             record = key, value, partition, headers, timestamp_ms
-            return self._schedule(topic, record, at, schedule_id, lambda name, row: self._publish(name, timeout, *row))
+            options = RuleOptions(cron, zone, every)
+            return self._schedule(
+                topic, record, at, schedule_id, options, lambda name, row: self._publish(name, timeout, *row)
+            )
         publish = self._publish if self._tracer is None else self._publish_traced
         return publish(topic, timeout, key, value, partition, headers, timestamp_ms)
 
@@ -176,6 +186,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         record: tuple[Any, ...],
         at: Any,
         schedule_id: Any,
+        options: RuleOptions,
         publish: Callable[[str, tuple[Any, ...]], Any],
     ) -> Any:
         """Publish the schedule of a record to the topic's schedule topic."""
@@ -185,7 +196,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
                 record = *record[:3], span.headers(record[3]), record[4]
             try:
                 now_ms = host.core.cluster.environment.wall_ms() + self._clock_ahead_ms
-                name, row = topic_for_schedules(topic), schedule_record(record, at, schedule_id, now_ms)
+                name, row = topic_for_schedules(topic), schedule_record(record, at, schedule_id, now_ms, options)
             except ClientError as wrong:
                 if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
                     host.schedule(host.core.producer.spoil, wrong)
@@ -245,13 +256,16 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         timestamp_ms: Time | None = None,
         at: When | None = None,
         schedule_id: str | None = None,
+        cron: str | None = None,
+        zone: Zone | None = None,
+        every: Interval | None = None,
     ) -> FutureT:
         """Publish a record and return a future of its result. Waits only while more than `buffer_bytes` are
         unacknowledged.
 
         The record is ordered before the program's next operation: another record, `flush`, the end of a transaction, or
-        `close`. If the program ignores the future of a record that was not stored, the failure is logged. `at` is
-        as for `publish`.
+        `close`. If the program ignores the future of a record that was not stored, the failure is logged. The
+        arguments for schedules are those of `publish`.
 
         :raises nebula.errors.BufferFull: no buffer space became free within the client's `timeout`.
         """
@@ -262,8 +276,11 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
             await host.run(core.publisher.room_by, None)
         record = key, value, partition, headers, timestamp_ms
-        if at is not None or schedule_id is not None:
-            return self._schedule(topic, record, at, schedule_id, partial(_handed_over, host, core.publisher.publish))
+        if at is not None or schedule_id is not None or cron is not None or zone is not None or every is not None:
+            options = RuleOptions(cron, zone, every)
+            return self._schedule(
+                topic, record, at, schedule_id, options, partial(_handed_over, host, core.publisher.publish)
+            )
         if self._tracer is None:
             return _handed_over(host, core.publisher.publish, topic, record)
         with self._tracer.send(topic, value is None) as span:

@@ -5,13 +5,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from nebula.cluster.configs import ORDINARY, BadConfig, effective_config
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic
-from nebula.levels import SCHEDULES, Level
-from nebula.records.batch import Header
-from nebula.records.schedules import CANCELLED, INVALID, MAX_ID_BYTES, NO_DUE_TIME, due_times, target_of
+from nebula.levels import RECURRING_SCHEDULES, SCHEDULES, Level
+from nebula.records.batch import Header, RefusedBatch, read_header
+from nebula.records.columns import decompress_batch
+from nebula.records.record import Record, read_records
+from nebula.records.recurrence_rules import InvalidRule
+from nebula.records.schedules import (
+    AT,
+    CANCELLED,
+    FROM,
+    INVALID,
+    LEVEL_TOO_LOW,
+    MAX_ID_BYTES,
+    NO_DUE_TIME,
+    PROGRESS,
+    RULE_HEADERS,
+    RuleDeclaration,
+    ScheduleProgress,
+    Timing,
+    due_times,
+    target_of,
+)
 
 CONFIGS = {
     "cleanup.policy": "compact",
@@ -27,6 +46,13 @@ FROM_TARGET = ("max.message.bytes", "min.insync.replicas")
 ONE_PARTITION = (
     "A schedule topic has exactly one partition, so that all clients write the records of a schedule to the same one."
 )
+RULE_HEADER_NAME = re.compile("|".join(map(re.escape, sorted(RULE_HEADERS))).encode())
+"""Finds the few batches whose records must be decoded whole."""
+MAX_BATCH_RULES = 500
+"""The recurring schedules in one batch, which are validated in one reactor turn.
+The Python client and Java's producer split a batch that is too large."""
+AdmitSchedules = Callable[[Sequence[bytes]], Iterable[tuple[int, str]]]
+"""Takes the IDs of a valid batch's schedules, and returns the position of each that is refused now, with the reason."""
 
 
 def default_configs(target: Topic | None) -> dict[str, str]:
@@ -59,21 +85,69 @@ def validate_schedule_configs(name: str, configs: Mapping[str, str]) -> None:
         raise BadConfig(f"{name} needs cleanup.policy=compact, because retention would delete pending schedules.")
 
 
-def invalid_schedules(batch: memoryview, header: Header, refusal: Callable[[bytes], str]) -> Iterator[tuple[int, str]]:
-    """The index of each record of a produced batch that is not a schedule or a tombstone, and the reason.
+def invalid_schedules(
+    batch: memoryview, header: Header, level: Level, admit: AdmitSchedules
+) -> Iterator[tuple[int, str]]:
+    """The index of each record of a produced batch that a schedule topic refuses, and the reason.
 
-    :param refusal: returns why no schedule with this ID is accepted now; empty if one is.
-    :raises InvalidBatch: the batch cannot be decoded.
+    :raises InvalidBatch: the batch cannot be decoded, or has too many recurring schedules.
     """
-    for number, (offset, schedule_id, due_ms) in enumerate(due_times(batch, header)):
+    plain = memoryview(decompress_batch(batch, header))
+    records = _records_with_rules(plain, header)
+    numbers, ids, is_valid = list[int](), list[bytes](), True
+    for number, (offset, key, timing) in enumerate(due_times(plain, read_header(plain))):
         if offset != header.base_offset + number:
-            yield number, "the record's offset delta is not its position in the batch"
-        elif due_ms == INVALID:
-            yield number, NO_DUE_TIME
-        elif not 0 < len(schedule_id) <= MAX_ID_BYTES:
-            yield number, f"the key is the schedule's ID, and must have 1 to {MAX_ID_BYTES} bytes"
-        elif due_ms != CANCELLED and (reason := refusal(schedule_id)):
+            reason = "the record's offset delta is not its position in the batch"
+        elif records and (reason := _rule_refusal(records[number], level)):
             yield number, reason
+            return  # the search for an occurrence that does not exist takes milliseconds, so name only one
+        else:
+            reason = _record_refusal(key, timing)
+        if reason:
+            is_valid = False
+            yield number, reason
+        elif timing != CANCELLED and not isinstance(timing, ScheduleProgress):
+            numbers.append(number)
+            ids.append(key)
+    if is_valid:
+        yield from ((numbers[position], reason) for position, reason in admit(ids))
+
+
+def _records_with_rules(plain: memoryview, header: Header) -> list[Record]:
+    """All records of an uncompressed batch if some may have rules, and otherwise none."""
+    if not RULE_HEADER_NAME.search(plain):
+        return []
+    if min(header.count, bytes(plain).count(FROM.encode())) > MAX_BATCH_RULES:
+        raise RefusedBatch("too_large", f"a batch may have at most {MAX_BATCH_RULES} recurring schedules")
+    return read_records(plain)
+
+
+def _rule_refusal(record: Record, level: Level) -> str:
+    """Why the headers of a recurring schedule are refused; empty if they are valid, or the record has none."""
+    headers = dict(record.headers)
+    if record.value is None or RULE_HEADERS.isdisjoint(headers):
+        return ""
+    if AT in headers:
+        return f"a recurring schedule has the header {FROM} in the place of {AT}"
+    if level < RECURRING_SCHEDULES:
+        return LEVEL_TOO_LOW
+    try:
+        if (record.key or b"").startswith(PROGRESS):
+            ScheduleProgress.of(headers)
+        else:
+            rule, from_ms = RuleDeclaration.of(headers)
+            rule.validate(from_ms)
+    except InvalidRule as invalid:
+        return str(invalid)
+    return ""
+
+
+def _record_refusal(key: bytes, timing: Timing) -> str:
+    if timing == INVALID:
+        return NO_DUE_TIME
+    if not 0 < len(key.removeprefix(PROGRESS)) <= MAX_ID_BYTES:
+        return f"the key is the schedule's ID, and must have 1 to {MAX_ID_BYTES} bytes"
+    return ""
 
 
 def misplaced_schedules(batch: memoryview, header: Header) -> Iterator[tuple[int, str]]:
@@ -81,7 +155,8 @@ def misplaced_schedules(batch: memoryview, header: Header) -> Iterator[tuple[int
     schedule.
     """
     reason = "the topic is an ordinary one of an earlier release, and delivers no schedules"
-    return ((number, reason) for number, (_offset, _id, due_ms) in enumerate(due_times(batch, header)) if due_ms >= 0)
+    timings = (timing for _offset, _key, timing in due_times(batch, header))
+    return ((number, reason) for number, timing in enumerate(timings) if timing not in (CANCELLED, INVALID))
 
 
 def following_edits(

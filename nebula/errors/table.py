@@ -23,8 +23,8 @@ NEB-1002 DecodeError
   what: Data received from the network could not be decoded.
   do: Check that the host and port belong to a Kafka or Nebula client listener, and that no proxy alters the traffic.
 NEB-1003 RefusedBatch kafka 87 43
-  what: The broker rejected produced data: it has more than one batch, a control batch, or a record without a key for a compacted topic.
-  do: Read the reason in the message. Every record in a compacted topic needs a key.
+  what: The broker rejected produced data: it has several batches, a control batch, a record without a key for a compacted topic, or a refused schedule.
+  do: Correct what the message names; sending the same record again does not help by itself.
 NEB-1007 InvalidTimestamp kafka 32
   what: A record's timestamp differs from the broker's clock by more than the topic allows.
   do: Correct the producer's or the node's clock, or raise the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms.

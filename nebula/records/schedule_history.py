@@ -6,18 +6,37 @@ So a copy can end with a part of a delivery:
 - The target has a record whose schedule is still pending.
   It is recognized by its delivery ID, and the schedule gets its tombstone.
 - A schedule has its tombstone, and the receipt names an offset beyond the target's copy. The record is scheduled again.
+
+The same holds for the occurrences of a recurring schedule. Its progress is advanced beyond those that the target has,
+and each that the target lacks becomes a schedule that does not recur.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from nebula.errors.words import format_count
 from nebula.model import Offset
-from nebula.records.record import Record
-from nebula.records.schedules import AT, DELIVERED, Receipt, delivery_id, due_time, schedule_topic
+from nebula.records.record import HeaderPair, Record
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.recurrences import Recurrences
+from nebula.records.schedules import (
+    DELIVERED,
+    DUE,
+    INVALID,
+    PROGRESS,
+    Receipt,
+    RuleDeclaration,
+    Schedule,
+    ScheduleProgress,
+    delivery_id,
+    due_time,
+    occurrence_id,
+    schedule_topic,
+    timing_of,
+)
 
 RECOVERED = b"recovered-"
 """The prefix of the ID under which a record is scheduled again. Its own ID may belong to a newer schedule."""
@@ -25,6 +44,8 @@ MAX_NAMED = 20
 CLOCK_MARGIN_MS = 60_000
 """How far before its due time a record is searched for.
 With LogAppendTime, its timestamp is from another node's clock."""
+NewRecord = tuple[bytes | None, bytes | None, Sequence[HeaderPair]]
+"""A key, a value and headers."""
 
 
 class TargetCopy(NamedTuple):
@@ -64,13 +85,60 @@ class StoredSchedule(NamedTuple):
     due_ms: int
 
 
+class Occurrence(NamedTuple):
+    rule: RecurrenceRule
+    due_ms: int
+    next_ms: int
+
+
 class UnconfirmedDelivery(NamedTuple):
-    """A tombstone whose record the target's copy may lack."""
+    """A tombstone or a progress record whose record the target's copy may lack."""
 
     schedule_id: bytes
     partition: int
     schedule: StoredSchedule | None
     """None if compaction has removed it."""
+    occurrence: Occurrence | None = None
+
+
+class Corrections(NamedTuple):
+    """The changes that make a schedule topic agree with its target."""
+
+    delivered: list[bytes]
+    """The pending schedules whose records the target has."""
+    new_ids: dict[Offset, bytes]
+    """By the offset of a delivered schedule whose record the target lacks, the ID under which to schedule it again."""
+    advanced: dict[bytes, ScheduleProgress]
+    """The progress of the recurring schedules whose pending occurrences the target has."""
+    occurrences: dict[Offset, dict[bytes, Occurrence]]
+    """By the offset of a declaration, the occurrences that the target lacks, under their new IDs."""
+
+    @property
+    def offsets(self) -> set[Offset]:
+        """The offsets of the records for `scheduled_again`."""
+        return self.new_ids.keys() | self.occurrences.keys()
+
+    def scheduled_again(self, record: Record) -> Iterator[NewRecord]:
+        """The new schedules that are made from a record of the schedule topic."""
+        if record.offset in self.new_ids:
+            yield self.new_ids[record.offset], record.value, record.headers
+        for new_id, (_rule, due_ms, next_ms) in self.occurrences.get(record.offset, {}).items():
+            yield new_id, *Schedule.of(record).occurrence(due_ms, next_ms).stored()
+
+    def removals(self) -> list[NewRecord]:
+        """The tombstones and progress records. Write them last: a repeated run finds no gap behind a new progress."""
+        tombstones: list[NewRecord] = [(schedule_id, None, ()) for schedule_id in self.delivered]
+        return tombstones + [progress.stored(schedule_id) for schedule_id, progress in self.advanced.items()]
+
+    def notes(self, target: str) -> list[str]:
+        """A sentence about these changes, if there are any."""
+        scheduled = len(self.new_ids) + sum(map(len, self.occurrences.values()))
+        advanced = f", advanced {format_count(len(self.advanced), 'recurring schedule')}" if self.advanced else ""
+        note = (
+            f"{target}: removed {format_count(len(self.delivered), 'schedule')} whose record the topic has already"
+            f"{advanced}, and scheduled {format_count(scheduled, 'record')} again that it lacks"
+        )
+        return [note] if any(self) else []
 
 
 class ScheduleHistory:
@@ -80,9 +148,11 @@ class ScheduleHistory:
         self._copy = copy
         self._target_id = ""
         self.pending: dict[bytes, StoredSchedule] = {}
+        """The schedules that do not recur."""
+        self.recurrences = Recurrences()
         self.recovered: set[bytes] = set()
-        self.unconfirmed: dict[Offset, UnconfirmedDelivery] = {}
-        """By the offset of the tombstone."""
+        self.unconfirmed: dict[Offset, UnconfirmedDelivery | None] = {}
+        """By the offset of the tombstone or progress record. None for an occurrence that a cancellation preceded."""
         self.confirmed_ends: dict[int, Offset] = {}
         """By partition, the end of the last delivery that both copies have."""
         self.unnamed = 0
@@ -94,14 +164,47 @@ class ScheduleHistory:
         schedule_id, headers = record.key or b"", dict(record.headers)
         if schedule_id.startswith(RECOVERED):
             self.recovered.add(schedule_id)
+        timing, partition = timing_of(record), headers.get(DELIVERED) or b""
+        if isinstance(timing, ScheduleProgress):
+            schedule_id = schedule_id.removeprefix(PROGRESS)
+            if partition.isdigit():
+                occurrence = Occurrence(timing.rule, due_time(headers.get(DUE)), timing.next_ms)
+                is_sent = self.recurrences.accepts(schedule_id, timing) and occurrence.due_ms != INVALID
+                declaration = self._declaration(schedule_id, occurrence)
+                delivery = UnconfirmedDelivery(schedule_id, int(partition), declaration, occurrence)
+                self.unconfirmed[record.offset] = delivery if is_sent else None
+            return self.recurrences.advance(schedule_id, timing)
+        schedule = self.pending.pop(schedule_id, None)
+        if isinstance(timing, RuleDeclaration):
+            return self.recurrences.declare(schedule_id, record.offset, timing)
+        self.recurrences.end(schedule_id, record.offset)
         if record.value is not None:
-            self.pending[schedule_id] = StoredSchedule(record.offset, due_time(headers.get(AT)))
-            return
-        schedule, partition = self.pending.pop(schedule_id, None), headers.get(DELIVERED)
-        if partition is not None and partition.isdigit():
+            self.pending[schedule_id] = StoredSchedule(record.offset, timing)
+        elif partition.isdigit():
             self.unconfirmed[record.offset] = UnconfirmedDelivery(schedule_id, int(partition), schedule)
+        elif schedule_id.startswith(PROGRESS):
+            self.recurrences.delete_progress(schedule_id.removeprefix(PROGRESS))
         elif (receipt := Receipt.of(headers)) is not None:
             self._confirm(receipt)
+
+    def _declaration(self, schedule_id: bytes, occurrence: Occurrence) -> StoredSchedule | None:
+        """The last declaration so far, if it has the rule of an occurrence."""
+        state = self.recurrences.states.get(schedule_id)
+        if state is None or state.declared is None or state.rule != occurrence.rule:
+            return None
+        return StoredSchedule(state.declared, occurrence.due_ms)
+
+    def _unconfirmed(self) -> Iterator[UnconfirmedDelivery]:
+        """The unconfirmed deliveries. A later declaration stands in for one that compaction has removed."""
+        for each in filter(None, self.unconfirmed.values()):
+            if each.schedule is None and each.occurrence is not None:
+                yield each._replace(schedule=self._declaration(each.schedule_id, each.occurrence))
+            else:
+                yield each
+
+    def recurring(self) -> dict[bytes, ScheduleProgress]:
+        """The progress of each recurring schedule."""
+        return {key: each for key in self.recurrences.states if (each := self.recurrences.progress(key)) is not None}
 
     def _confirm(self, receipt: Receipt) -> None:
         copy = self._copy
@@ -115,33 +218,67 @@ class ScheduleHistory:
         for offset in range(receipt.first, receipt.first + receipt.tombstones):
             if offset not in self.unconfirmed:
                 self.unnamed += bool(short)
-            elif self.unconfirmed[offset].partition not in short:
+            elif (delivery := self.unconfirmed[offset]) is None or delivery.partition not in short:
                 del self.unconfirmed[offset]
 
     def delivery_id(self, schedule_id: bytes, schedule: StoredSchedule) -> bytes:
         return delivery_id(self._copy.name, schedule_id, *schedule)
 
-    def corrections(self, present: Collection[bytes | None]) -> tuple[list[bytes], dict[Offset, bytes]]:
-        """Given the target's delivery IDs: the pending schedules that it has, and new IDs for the delivered ones that
-        it lacks."""
+    def corrections(self, present: Collection[bytes | None]) -> Corrections:
+        """The corrections, given the `delivery_mark` of each record in the target."""
         delivered = [key for key, each in self.pending.items() if present and self.delivery_id(key, each) in present]
-        new_ids: dict[Offset, bytes] = {}
-        for schedule_id, _partition, schedule in self.unconfirmed.values():
-            if schedule is not None:
+        found, series = Corrections(delivered, {}, {}, {}), _occurrences_in(present)
+        for schedule_id, _partition, schedule, occurrence in self._unconfirmed():
+            if schedule is None:
+                continue
+            if occurrence is None:
                 identity = self.delivery_id(schedule_id, schedule)
                 if identity not in present and RECOVERED + identity not in self.recovered:
-                    new_ids[schedule.offset] = RECOVERED + identity
-        return delivered, new_ids
+                    found.new_ids[schedule.offset] = RECOVERED + identity
+            elif occurrence.due_ms not in series.get(self._series(schedule_id, occurrence.rule), ()):
+                self._recover(found, schedule_id, schedule.offset, occurrence)
+        for schedule_id, (rule, declared, next_ms) in self.recurring().items():
+            for due_ms, after_ms in sorted(series.get(self._series(schedule_id, rule), {}).items()):
+                if due_ms > next_ms:  # the pending occurrence went to a partition whose copy ends earlier
+                    self._recover(found, schedule_id, declared, Occurrence(rule, next_ms, due_ms))
+                if due_ms >= next_ms:
+                    next_ms = after_ms
+                    found.advanced[schedule_id] = ScheduleProgress(rule, declared, next_ms)
+        return found
+
+    def _series(self, schedule_id: bytes, rule: RecurrenceRule) -> bytes:
+        """The part that the delivery IDs of a schedule's occurrences share."""
+        return occurrence_id(self._copy.name, schedule_id, rule, 0).partition(b".")[0]
+
+    def _recover(self, found: Corrections, schedule_id: bytes, declared: Offset, occurrence: Occurrence) -> None:
+        new_id = RECOVERED + occurrence_id(self._copy.name, schedule_id, occurrence.rule, occurrence.due_ms)
+        if new_id not in self.recovered:
+            found.occurrences.setdefault(declared, {})[new_id] = occurrence
+
+    def remaining(self, records: Iterable[Record], corrections: Corrections) -> Iterator[Record]:
+        """The schedules that are pending after the corrections, for a topic with other offsets.
+        Each declaration begins at its next occurrence. `records` are those of this history."""
+        offsets = {self.pending[key].offset for key in self.pending.keys() - corrections.delivered}
+        starts = {each.declared: each.next_ms for each in (self.recurring() | corrections.advanced).values()}
+        for record in records:
+            for key, value, headers in corrections.scheduled_again(record):
+                yield record._replace(key=key, value=value, headers=tuple(headers))
+            if record.offset in offsets:
+                yield record
+            elif record.offset in starts:
+                value, headers = Schedule.of(record)._replace(due_ms=starts[record.offset]).stored()
+                yield record._replace(value=value, headers=tuple(headers))
 
     def search_from_ms(self) -> int | None:
         """The time from which the target can have the records of pending schedules and unconfirmed deliveries; None if
         there are neither."""
-        schedules = [*self.pending.values(), *(each.schedule for each in self.unconfirmed.values() if each.schedule)]
-        return max(0, min(each.due_ms for each in schedules) - CLOCK_MARGIN_MS) if schedules else None
+        schedules = [*self.pending.values(), *(each.schedule for each in self._unconfirmed() if each.schedule)]
+        times = [each.due_ms for each in schedules] + [each.next_ms for each in self.recurring().values()]
+        return max(0, min(times) - CLOCK_MARGIN_MS) if times else None
 
     def losses(self, target: str) -> list[str]:
         """A sentence about the records that neither copy has, if there are any."""
-        lost = [repr(each.schedule_id)[1:] for each in self.unconfirmed.values() if each.schedule is None]
+        lost = [repr(each.schedule_id)[1:] for each in self._unconfirmed() if each.schedule is None]
         if len(lost) > MAX_NAMED:
             lost[MAX_NAMED:] = [f"and {len(lost) - MAX_NAMED:,} more"]
         lost += [f"up to {self.unnamed:,} with unknown IDs"] if self.unnamed else []
@@ -149,8 +286,12 @@ class ScheduleHistory:
         return [f"{what}, and that {schedule_topic(target)} has compacted: {'; '.join(lost)}"] if lost else []
 
 
-def correction_note(target: str, removed: int, scheduled: int) -> str:
-    return (
-        f"{target}: removed {format_count(removed, 'schedule')} whose record the topic has already, and scheduled"
-        f" {format_count(scheduled, 'record')} again that it lacks"
-    )
+def _occurrences_in(marks: Iterable[bytes | None]) -> dict[bytes, dict[int, int]]:
+    """For each series of occurrences among the delivery marks: the time of each, and that of its successor."""
+    found: dict[bytes, dict[int, int]] = {}
+    for mark in marks:
+        if mark and mark.count(b".") == 2:
+            series, due, following = mark.split(b".")
+            if INVALID < due_time(due) < due_time(following):
+                found.setdefault(series, {})[int(due)] = int(following)
+    return found

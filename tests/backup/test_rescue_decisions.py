@@ -24,7 +24,17 @@ from nebula.errors.client import (
 )
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.record import build_batch
-from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.schedules import (
+    DELIVERED,
+    DELIVERY_ID,
+    NEXT,
+    Receipt,
+    Schedule,
+    ScheduleProgress,
+    delivery_id,
+    occurrence_id,
+)
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, MemoryCluster, TextCase, before
 from tests.backup.test_registry_merge import schema
 from tests.broker.replicas.test_transactions import finish, record
@@ -209,6 +219,16 @@ class RecordTests(RescueCase):
         self.assertEqual(
             ([each.value for each in self.new.consume(OWN)], job.counts), ([b"lacking", b"pending"], [4, 2])
         )
+
+    def test_a_recurring_schedule(self):
+        """If this failed, a rescued rule would repeat a delivered occurrence, or depend on its old offsets."""
+        declared = Schedule(NOW_MS, None, b"v", [], rule=RecurrenceRule(every_ms=1000))
+        self.write(OWN, b"a", *declared.stored())
+        self.write(OWN, *ScheduleProgress(declared.rule, 0, NOW_MS + 1000).stored(b"a"))
+        identity = occurrence_id("t", b"a", declared.rule, NOW_MS + 1000)
+        self.write("t", None, b"v", [(DELIVERY_ID, identity), (NEXT, b"%d" % (NOW_MS + 5000))])
+        self.rescue("t", OWN)
+        self.assertEqual(list(map(Schedule.of, self.new.consume(OWN))), [declared._replace(due_ms=NOW_MS + 5000)])
 
     def test_an_existing_registry_and_schedules(self):
         """If this failed, a rescue would be silent about replaced schemas, or about schedules that will repeat."""

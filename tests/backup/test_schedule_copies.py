@@ -12,6 +12,7 @@ from nebula.broker.mirrors.partition_copy import PartitionCopy
 from nebula.broker.mirrors.promotion import PromotionFinisher
 from nebula.cluster.configs import UNRECONCILED
 from nebula.cluster.topics import TopicManager
+from nebula.records.schedules import DUE
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import back_up
@@ -49,11 +50,48 @@ class RestoreTests(RestoreCase):
         self.assertEqual((ran.code, "min.compaction.lag.ms" in ran.err), (1, True))
 
 
+def declare_two(broker):
+    """Each partition gets a record every two hours. The first are delivered."""
+    client = broker.client()
+    client.create_topic("jobs", 2)
+    for partition in range(2):
+        client.publish("jobs", "k", "v", partition=partition, every=7200, schedule_id=str(partition))
+    broker.advance(hours=2)
+    return client
+
+
+def hours_delivered(broker, topic="jobs"):
+    """For each partition, the times of its occurrences in hours after the first."""
+    client, found = broker.client(), []
+    eventually("the schedules run", lambda: client.schedules(topic)[0].state == "running")
+    broker.advance(seconds=0)
+    for partition in range(2):
+        times = [int(dict(each.headers)[DUE]) for each in client.consume(topic, partition, until_end=True)]
+        found.append([(each - times[0]) / 3_600_000 for each in times])
+    return found
+
+
+class RecurringRestoreTests(RestoreCase):
+    schedule = staticmethod(declare_two)
+
+    def test_each_part_of_a_delivery_may_be_missing(self):
+        """If this failed, a restore would lose or repeat an occurrence, or end the recurrence."""
+        short, no_progress = {FIRST: self.before[FIRST]}, {OWN: self.before[OWN]}
+        cuts = {}, short, no_progress, short | no_progress, short | {OWN: (0, self.before[OWN][1] + 2)}
+        self.new.advance(hours=4)
+        for number, spans in enumerate(cuts):
+            ran = self.restore(spans, f"copy{number}")
+            self.assertEqual((ran.code, hours_delivered(self.new, f"copy{number}")), (0, [[0, 2]] * 2), ran)
+        self.new.advance(hours=2)
+        for number in range(len(cuts)):
+            self.assertEqual(hours_delivered(self.new, f"copy{number}"), [[0, 2, 4]] * 2)
+
+
 class MirrorTests(SynchronousTestCase):
-    def mirror_without(self, *behind):
+    def mirror_without(self, *behind, schedule=schedule_four):
         """A mirror in which these partitions lack the source's last delivery."""
         pair = self.enterContext(Pair()).start()
-        old, read = schedule_four(pair.old.broker), PartitionCopy.read
+        old, read = schedule(pair.old.broker), PartitionCopy.read
         pair.new.mirror("create", "old")
         for topic in ("jobs", SCHEDULES):
             pair.wait_for_copy(topic)
@@ -74,6 +112,23 @@ class MirrorTests(SynchronousTestCase):
         pair.old.stop()
         self.assertIn("scheduled 1 record again", pair.new.mirror("promote", "old", "--now"))
         self.assertEqual(all_delivered(pair.new.broker), ALL)
+
+    def check_recurring(self, behind):
+        pair = self.mirror_without(behind, schedule=declare_two)
+        pair.old.stop()
+        pair.new.broker.advance(hours=4)
+        pair.new.mirror("promote", "old", "--now")
+        self.assertEqual(hours_delivered(pair.new.broker), [[0, 2]] * 2)
+        pair.new.broker.advance(hours=2)
+        self.assertEqual(hours_delivered(pair.new.broker), [[0, 2, 4]] * 2)
+
+    def test_an_occurrence_whose_record_was_not_copied(self):
+        """If this failed, a failover would lose an occurrence."""
+        self.check_recurring(FIRST)
+
+    def test_an_occurrence_whose_progress_was_not_copied(self):
+        """If this failed, a failover would repeat an occurrence."""
+        self.check_recurring(OWN)
 
     def test_a_promotion_below_level_7(self):
         """If this failed, nobody would reconcile the schedules of a cluster whose upgrade is not finalized."""

@@ -49,9 +49,11 @@ def all_delivered(broker, topic="jobs"):
 class RestoreCase(SynchronousTestCase):
     """The fixture of `RestoreTests`, here and in other modules."""
 
+    schedule = staticmethod(schedule_four)
+
     def setUp(self):
         self.old, self.new = self.enterContext(Broker()), self.enterContext(Broker())
-        self.client = schedule_four(self.old)
+        self.client = self.schedule(self.old)
         self.before = ClusterAccess(self.client).offsets([FIRST, SECOND, OWN])
         self.old.advance(hours=2)
 

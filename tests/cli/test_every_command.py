@@ -68,6 +68,7 @@ CASES = [
     Case("sql 'select count(*) from orders'"),
     Case("txn list"),
     Case("txn abort nothing --yes"),
+    Case("schedule create orders x{n} -m v --every 9w", "", after=("schedule cancel orders x{n}",)),
     Case("schedule status"),
     Case("schedule list orders"),
     Case("schedule cancel orders x{n}", ""),

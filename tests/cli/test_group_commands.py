@@ -1,5 +1,6 @@
 """The changes, dry runs and exit statuses of `nebula group`, `txn` and `schedule`."""
 
+from datetime import timedelta
 from types import SimpleNamespace
 
 from nebula.backup.cluster_access import ClusterAccess
@@ -197,6 +198,27 @@ class ScheduleTests(FakeClusterCase):
         self.expect(0, "schedule list mails", "1 of 2 pending")
         self.responses["schedules"] = [schedules("mails", "unknown", None)]
         self.expect(1, "schedule list mails", "are unknown")
+
+    def test_create_passes_the_rule_on(self):
+        """If this failed, a record would be scheduled by another rule than the given one, or by an invalid one."""
+        options = []
+        self.responses["publish"] = lambda *_record, **given: options.append(given)
+        line, changes = "schedule create mails a -k k -m v -H h=1 ", [("publish", "mails", b"k", b"v")]
+        for times in "--cron @daily --zone Asia/Tokyo", "--every 90s --at @4000000000":
+            self.expect(0, line + times, changes=changes)
+        self.assertEqual(
+            [(each["cron"], each["zone"], each["every"], each["at"] and each["at"].timestamp()) for each in options],
+            [("@daily", "Asia/Tokyo", None, None), (None, None, timedelta(seconds=90), 4e9)],
+        )
+        self.assertEqual((options[0]["schedule_id"], options[0]["headers"]), ("a", [("h", b"1")]))
+        for times in "", "--cron never", "--every 5", "--at soon", "--at 1h --zone UTC", "--every 1h --cron @daily":
+            self.expect(2, line + times)
+
+    def test_list_shows_rules(self):
+        """If this failed, a recurring schedule would look like one that is delivered once."""
+        upcoming = [PendingSchedule("a", None, 0, "@daily", "UTC"), PendingSchedule("b", None, 1, every=timedelta(1))]
+        self.responses["schedules"] = [schedules("mails", pending=2, upcoming=upcoming)]
+        self.expect(0, "schedule list mails", "@daily", "UTC", "86400")
 
     def test_cancel_discards_only_the_named_schedules(self):
         """If this failed, other scheduled records would be discarded."""

@@ -137,6 +137,24 @@ class Contract:
         self.assertEqual(delivered, [(None, b"first", []), (b"k", b"second", [("h", b"1")])])
 
     @program
+    async def test_schedules_recur_until_they_are_cancelled(self: Any) -> None:
+        """If this failed, a rule would be delivered once, once for each declaration, or after its cancellation."""
+        day, found = timedelta(days=1), []
+        async with self.client() as client:
+            for _ in range(2):
+                await got(client.publish("out", "k", "cron", cron="0 3 * * *", zone="Asia/Tokyo", schedule_id="a"))
+                await got(await got(client.publish_later("out", "k", "every", every=day, schedule_id="b")))
+                self.broker.advance(day)
+                found.append(sorted(each.text() for each in self.other.consume("out", until_end=True)))
+            (status,) = await got(client.schedules("out"))
+            rules = {each.id: (each.cron, each.zone, each.every) for each in status.next}
+            self.assertEqual(rules, {"a": ("0 3 * * *", "Asia/Tokyo", None), "b": (None, None, day)})
+            await got(client.cancel_schedule("out", "a"))
+        self.broker.advance(days=3)
+        found.append(sorted(each.text() for each in self.other.consume("out", until_end=True)))
+        self.assertEqual(found, [["cron", "every"], ["cron"] * 2 + ["every"] * 2, ["cron"] * 2 + ["every"] * 3])
+
+    @program
     async def test_records_keep_the_order_of_the_calls(self: Any) -> None:
         """If this failed, a record would be overtaken by a later call, or be left behind by `flush` or `close`."""
         async with self.client() as client:

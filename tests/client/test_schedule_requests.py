@@ -1,15 +1,25 @@
 """The records that schedule and cancel a delivery, and the clusters that may get them."""
 
 import json
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, timezone
+from zoneinfo import ZoneInfo
 
 from nebula import errors as raised
 from nebula.client.core import apis
-from nebula.client.core.schedules import due_ms, due_ms_of_text
+from nebula.client.core.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_times
 from nebula.levels import LEVEL_FEATURE, SCHEDULES
-from nebula.records.schedules import AT, MAX_ID_BYTES, MAX_TARGET_LENGTH, schedule_topic
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.schedules import (
+    AT,
+    MAX_ID_BYTES,
+    MAX_TARGET_LENGTH,
+    NO_DUE_TIME,
+    RuleDeclaration,
+    schedule_topic,
+    timing_of,
+)
 from nebula.wire import errors
-from tests.client.scripted import ScriptedCase, config_response, one_row
+from tests.client.scripted import ScriptedCase, config_response, one_row, produced
 
 TIER = "quick"
 
@@ -56,6 +66,44 @@ class ScheduleTests(ScriptedCase):
         for topic in (TOPIC, "x" * (MAX_TARGET_LENGTH + 1)):
             self.fails(raised.InvalidTopic, self.schedule(topic))
         self.fails(raised.InvalidRecord, self.schedule(headers={AT: "1"}))
+
+    def test_rules(self):
+        """If this failed, a schedule would recur at other times than the program means."""
+        berlin = RecurrenceRule("0 3 * * *", "Europe/Berlin")
+        for options, expected in (
+            (RuleOptions(every=90), (NOW_MS + 90_001, RecurrenceRule(every_ms=90_000))),
+            (RuleOptions(" 0  3 * * *", "Europe/Berlin"), (NOW_MS + 18 * 3_600_000, berlin)),
+            (RuleOptions("0 3 * * *", ZoneInfo("Europe/Berlin")), (NOW_MS + 18 * 3_600_000, berlin)),
+            (RuleOptions("@hourly", UTC), (NOW_MS + 3_600_000, RecurrenceRule("@hourly", "UTC"))),
+        ):
+            self.assertEqual(schedule_times(None, "id", options, NOW_MS), expected)
+        self.result(self.schedule(schedule_id="id", every=timedelta(minutes=1)))
+        self.assertEqual(timing_of(self.stored(TOPIC)[0]), RuleDeclaration(RecurrenceRule(every_ms=60_000), NOW_MS))
+
+    def test_invalid_rules(self):
+        """If this failed, a rule would be sent that never matches, or that each start of a program adds again."""
+        for options in (
+            *({"every": each} for each in (0, 0.5, -1, True, "1h", float("nan"), float("inf"), timedelta(40_000))),
+            *({"cron": each} for each in ("", 5, "0 0 30 2 *", "* * * * * *")),
+            *({"cron": "@daily", "zone": each} for each in ("", "Berlin", 1, timezone(timedelta(hours=1)))),
+            {"zone": "UTC"},
+            {"zone": "UTC", "every": 5},
+            {"cron": "@daily", "every": 5},
+            {"cron": "@daily", "schedule_id": None},
+        ):
+            self.fails(raised.InvalidArgument, self.schedule(**{"schedule_id": "id"} | options))
+        self.assertEqual(self.values(TOPIC), [])
+
+    def test_cluster_without_recurring_schedules(self):
+        """If this failed, the refusal of an older cluster would ask for a header, and not for an upgrade."""
+        for reason, kind in (NO_DUE_TIME, raised.UnsupportedByBroker), ("full", raised.RecordRefused):
+            named = [{"batch_index": 0, "batch_index_error_message": reason}]
+            refusal = produced(errors.INVALID_RECORD, TOPIC, record_errors=named, error_message=f"record 0: {reason}")
+            self.respond(apis.PRODUCE, refusal, refusal)
+            self.fails(kind, self.schedule(schedule_id="id", every=5))
+            recurring, single = self.schedule(schedule_id="id", every=5), self.schedule()
+            self.fails(kind, recurring)
+            self.result(single)
 
     def test_cluster_without_schedules(self):
         """If this failed, an older cluster would acknowledge a schedule and never deliver it."""

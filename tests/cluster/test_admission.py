@@ -12,7 +12,8 @@ from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.topics import BadTopicName, Topic
 from nebula.records.batch import LOG_APPEND_TIME, read_header
 from nebula.records.record import build_batch
-from nebula.records.schedules import DUE_MS, MAX_ID_BYTES, Schedule
+from nebula.records.recurrence_rules import CRON, EVERY, ZONE, RecurrenceRule
+from nebula.records.schedules import AT, DUE_MS, FROM, LEVEL_TOO_LOW, MAX_ID_BYTES, Schedule, ScheduleProgress
 from nebula.records.schedules import PREFIX as SCHEDULES_OF
 
 TIER = "quick"
@@ -65,6 +66,10 @@ class AdmissionTests(SynchronousTestCase):
             self.assertEqual((rules.schema_parts, rules.plain), ((part,), False))
 
 
+def full(ids):
+    return [(position, "full") for position in range(len(ids))]
+
+
 class ScheduleTopicTests(SynchronousTestCase):
     def test_names_and_cleanup_policy(self):
         """If this failed, records could be scheduled into an internal topic, or retention would delete schedules."""
@@ -85,7 +90,47 @@ class ScheduleTopicTests(SynchronousTestCase):
         or a full topic would refuse cancellations."""
         rows = [(b"a", b"no due time"), (b"", None), (b"a" * (MAX_ID_BYTES + 1), None), (b"a" * MAX_ID_BYTES, None)]
         batch = memoryview(build_batch([(*row, (), 1) for row in rows]))
-        self.assertEqual([*dict(schedules.invalid_schedules(batch, read_header(batch), lambda _id: "full"))], [0, 1, 2])
+        self.assertEqual(
+            [*dict(schedules.invalid_schedules(batch, read_header(batch), levels.NEWEST, full))], [0, 1, 2]
+        )
+
+    def refusals(self, *headers, key=b"id", level=levels.NEWEST, codec=0):
+        batch = memoryview(build_batch([(key, b"v", headers, 1), (b"other", None, (), 1)], codec=codec))
+        return [*schedules.invalid_schedules(batch, read_header(batch), level, lambda _ids: ())]
+
+    def test_the_rules_of_one_batch_are_limited(self):
+        """If this failed, the validation of one batch could stall a node."""
+        self.patch(schedules, "MAX_BATCH_RULES", 2)
+        rule, single = (
+            Schedule(DUE_MS[0], None, b"v", (), rule=each) for each in (RecurrenceRule(every_ms=1000), None)
+        )
+
+        def check(*rows):
+            batch = memoryview(build_batch([(b"id", *row.stored(), 1) for row in rows]))
+            return [*schedules.invalid_schedules(batch, read_header(batch), levels.NEWEST, lambda _ids: ())]
+
+        self.assertEqual(check(rule, rule, single), [])
+        self.assertEqual(self.assertRaises(RefusedBatch, check, rule, rule, rule).reason, "too_large")
+
+    def test_rules_of_other_clients(self):
+        """If this failed, a rule would be acknowledged and then never delivered, or only once."""
+        start, daily = (FROM, b"%d" % DUE_MS[0]), (CRON, b"0 3 * * *")
+        progress = ScheduleProgress(RecurrenceRule(every_ms=1000), 0, DUE_MS[0]).stored(b"a" * MAX_ID_BYTES)
+        self.assertEqual(self.refusals(start, daily) + self.refusals(*progress[2], key=progress[0]), [])
+        for reason, *headers in (
+            ("bad hour", start, (CRON, b"0 24 * * *")),
+            ("is unknown", start, daily, (ZONE, b"Mars/Olympus")),
+            ("1 second to", start, (EVERY, b"999")),
+            ("needs either", start, daily, (EVERY, b"1000")),
+            ("needs either", start),
+            (f"needs the header {FROM}", daily),
+            ("in the place of", (AT, start[1]), daily),
+        ):
+            for codec in 0, 1:
+                ((number, found),) = self.refusals(*headers, codec=codec)
+                self.assertEqual((number, reason in found), (0, True), found)
+        self.assertIn("a progress record needs", self.refusals(start, daily, key=progress[0])[0][1])
+        self.assertEqual(self.refusals(start, daily, level=levels.SEVENTH), [(0, LEVEL_TOO_LOW)])
 
     def test_configs_follow_the_target_until_they_differ(self):
         """If this failed, schedules would be stored with less durability than their topic asks for."""
@@ -102,8 +147,8 @@ class ScheduleTopicTests(SynchronousTestCase):
             build_batch([(b"id", *Schedule(DUE_MS[0], None, b"v", ()).stored(), 1), (b"id", None, (), 1)])
         )
         header = read_header(batch)
-        self.assertEqual([*schedules.invalid_schedules(batch, header, lambda _id: "")], [])
-        self.assertEqual([*schedules.invalid_schedules(batch, header, lambda _id: "full")], [(0, "full")])
+        self.assertEqual([*schedules.invalid_schedules(batch, header, levels.NEWEST, lambda _ids: ())], [])
+        self.assertEqual([*schedules.invalid_schedules(batch, header, levels.NEWEST, full)], [(0, "full")])
         rules = Admission.of({})._replace(check_schedules=schedules.misplaced_schedules)
         self.assertEqual(len(self.assertRaises(RecordsRefused, rules.take, "t-0", batch, header, 1).record_errors), 1)
 

@@ -94,7 +94,7 @@ class HistoryTests(SynchronousTestCase):
     def test_a_pending_schedule_that_the_target_has(self):
         """If this failed, a record would be delivered twice after a failover, or never."""
         found = history(scheduled(b"a"), scheduled(b"b", DUE + 5), scheduled(b"c"), (b"c", None, []))
-        self.assertEqual(found.corrections({delivery_id("t", b"a", 0, DUE)}), ([b"a"], {}))
+        self.assertEqual(found.corrections({delivery_id("t", b"a", 0, DUE)})[:2], ([b"a"], {}))
         self.assertEqual((found.search_from_ms(), history().search_from_ms()), (DUE - CLOCK_MARGIN_MS, None))
 
     def test_deliveries_beyond_the_copy(self):
@@ -118,9 +118,9 @@ class HistoryTests(SynchronousTestCase):
     def test_a_record_is_scheduled_again_once(self):
         """If this failed, each correction would deliver the record again."""
         identity, rows = delivery_id("t", b"a", 0, DUE), (scheduled(b"a"), delivered(b"a"))
-        self.assertEqual(history(*rows).corrections(()), ([], {0: RECOVERED + identity}))
-        self.assertEqual(history(*rows).corrections({identity}), ([], {}))
-        self.assertEqual(history(*rows, scheduled(RECOVERED + identity)).corrections(()), ([], {}))
+        self.assertEqual(history(*rows).corrections(())[:2], ([], {0: RECOVERED + identity}))
+        self.assertEqual(history(*rows).corrections({identity})[:2], ([], {}))
+        self.assertEqual(history(*rows, scheduled(RECOVERED + identity)).corrections(())[:2], ([], {}))
 
     def test_losses_are_reported(self):
         """If this failed, a restore would be called complete although scheduled records are lost."""

@@ -23,7 +23,7 @@ from nebula.broker.kafka.apis.cluster import SUPPORTED
 from nebula.cluster.config_edits import CLUSTER
 from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
-from nebula.records.schedules import DELIVERY_ID, OWN_HEADERS, RECEIPT
+from nebula.records.schedules import DELIVERY_ID, DUE, NEXT, RECEIPT, RESERVED_HEADERS
 from tests.support import ROOT
 
 DOCS, NEBULA, TESTS = ROOT / "docs", ROOT / "nebula", ROOT / "tests"
@@ -33,8 +33,10 @@ NOT_MODULES = {
     *CLUSTER,
     *GROUPS,
     *SUPPORTED,
-    *OWN_HEADERS,
+    *RESERVED_HEADERS,
     DELIVERY_ID,
+    DUE,
+    NEXT,
     RECEIPT,
     "client.id",
     "client.rack",

@@ -35,14 +35,13 @@ from nebula.cluster.topics import Topic
 from nebula.levels import STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPartition
 from nebula.records.batch import read_header
-from nebula.records.record import HeaderPair, Record, build_batch
-from nebula.records.schedule_history import Reconciliation, ScheduleHistory, TargetCopy, correction_note
-from nebula.records.schedules import DELIVERY_ID, MAX_DELIVERY_RECORDS, schedule_topic, target_of
+from nebula.records.record import Record, build_batch
+from nebula.records.schedule_history import NewRecord, Reconciliation, ScheduleHistory, TargetCopy
+from nebula.records.schedules import MAX_DELIVERY_RECORDS, delivery_mark, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC, SchemaStore
 
 RECORD_UNITS = 10
 """The cost of decoding and examining one record, in units of `Pace`."""
-NewRecord = tuple[bytes, bytes | None, Sequence[HeaderPair]]
 
 
 async def hold_commands(
@@ -129,15 +128,15 @@ class PromotionFinisher(ClusterListener):
         history = ScheduleHistory(copy, ())
         async for record in self._records(replica):
             history.add(record)
-        delivered, new_ids = history.corrections(await self._delivery_ids(target, history))
-        for first in range(0, len(delivered), MAX_DELIVERY_RECORDS):
-            await self._append(replica, term, [(key, None, ()) for key in delivered[first:][:MAX_DELIVERY_RECORDS]])
-        if new_ids:
-            async for record in self._records(replica, min(new_ids)):
-                if record.offset in new_ids:
-                    await self._append(replica, term, [(new_ids[record.offset], record.value, record.headers)])
-        if delivered or new_ids:
-            outcome.notes.append(correction_note(target, len(delivered), len(new_ids)))
+        corrections = history.corrections(await self._delivery_ids(target, history))
+        if offsets := corrections.offsets:
+            async for record in self._records(replica, min(offsets)):
+                for again in corrections.scheduled_again(record):
+                    await self._append(replica, term, [again])
+        removals = corrections.removals()
+        for first in range(0, len(removals), MAX_DELIVERY_RECORDS):
+            await self._append(replica, term, removals[first : first + MAX_DELIVERY_RECORDS])
+        outcome.notes.extend(corrections.notes(target))
         outcome.failures.extend(history.losses(target))
 
     async def _append(self, replica: Replica, term: Term, records: Sequence[NewRecord]) -> None:
@@ -168,7 +167,7 @@ class PromotionFinisher(ClusterListener):
         return records, offsets.stop
 
     async def _delivery_ids(self, name: str, history: ScheduleHistory) -> set[bytes]:
-        """The delivery IDs in the part of the target that can have the records in question."""
+        """The delivery marks in the part of the target that can have the records in question."""
         target, since_ms, found = self._cluster.topic(name), history.search_from_ms(), set[bytes]()
         if target is None or since_ms is None:
             return found
@@ -189,8 +188,4 @@ class PromotionFinisher(ClusterListener):
         if since is None or (at := max(first, since[1], replica.log_start)) >= end:
             return [], max(first, end), end
         records, at = await self._read(replica, at, end)
-        return (
-            [value.hex() for each in records for name, value in each.headers if name == DELIVERY_ID and value],
-            at,
-            end,
-        )
+        return [mark.hex() for each in records if (mark := delivery_mark(each.headers))], at, end

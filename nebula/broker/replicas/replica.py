@@ -28,7 +28,7 @@ from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
-from nebula.cluster.schedules import invalid_schedules, misplaced_schedules
+from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.levels import STEADY_GROUPS
 from nebula.model import (
@@ -147,8 +147,8 @@ class Replica(ReplicaState):
         majority's page caches."""
         self.admission = NOTHING_KNOWN
         """The topic's admission rules as of the latest write; `admit` reloads them after a config change."""
-        self.schedule_refusal: Callable[[bytes], str] = lambda _schedule_id: ""
-        """Set by the scheduler of a schedule topic: returns why no schedule with this ID is accepted now."""
+        self.admit_schedules: AdmitSchedules = lambda _ids: ()
+        """Set by the scheduler of a schedule topic, which limits the number of pending schedules."""
 
     # ── what clients use ────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -296,7 +296,7 @@ class Replica(ReplicaState):
         return self.admission if is_current else self.admit(topic.configs, topic.holds_schedules)
 
     def _invalid_schedules(self, batch: memoryview, header: Header) -> Iterator[tuple[int, str]]:
-        return invalid_schedules(batch, header, self.schedule_refusal)
+        return invalid_schedules(batch, header, self._drain.level.now, self.admit_schedules)
 
     def drive(self, machine: StateMachine) -> None:
         """Apply committed records to `machine`.

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
-from nebula.broker.schedules.index import Entry, offset_of
+from nebula.broker.schedules.index import Entry, due_of, offset_of
 from nebula.cluster.admission import RecordsRefused
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
@@ -13,7 +14,16 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch
-from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
+from nebula.records.schedules import (
+    DELIVERED,
+    DELIVERY_ID,
+    DUE,
+    Receipt,
+    Schedule,
+    ScheduleProgress,
+    delivery_id,
+    occurrence_id,
+)
 
 PlainRow = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
 CheckBatch = Callable[[Topic, TopicPartition, bytearray], object]
@@ -24,13 +34,23 @@ class DueRecord(NamedTuple):
     entry: Entry
     schedule_id: bytes
     schedule: Schedule
+    progress: ScheduleProgress | None = None
+    """For an occurrence of a recurring schedule: the next one."""
 
 
 class DeliveryPlan:
     """The records of one delivery. The constructor raises a NebulaError if the target cannot judge them now."""
 
-    def __init__(self, records: Mapping[Entry, Record], target: Topic, check: CheckBatch, now_ms: int) -> None:
-        self.target, self._check, self._now_ms = target, check, now_ms
+    def __init__(
+        self,
+        records: Mapping[Entry, Record],
+        successors: Mapping[Entry, int | str],
+        target: Topic,
+        check: CheckBatch,
+        now_ms: int,
+    ) -> None:
+        """:param successors: for each recurring schedule, the time of its next occurrence, or why to refuse it."""
+        self.target, self._successors, self._check, self._now_ms = target, successors, check, now_ms
         self.batches: dict[int, list[list[DueRecord]]] = {}
         """The records of each partition in order, in groups that fit into a batch."""
         self.refused: dict[Entry, str] = {}
@@ -51,8 +71,17 @@ class DeliveryPlan:
         return [due for groups in self.batches.values() for group in groups for due in group]
 
     def _identified(self, entry: Entry, schedule_id: bytes, schedule: Schedule) -> DueRecord:
-        header = DELIVERY_ID, delivery_id(self.target.name, schedule_id, offset_of(entry), schedule.due_ms)
-        return DueRecord(entry, schedule_id, schedule._replace(headers=[*schedule.headers, header]))
+        name, rule, progress = self.target.name, schedule.rule, None
+        if rule is None:
+            identity = delivery_id(name, schedule_id, offset_of(entry), schedule.due_ms)
+        elif isinstance(next_ms := self._successors[entry], str):
+            raise InvalidBatch(next_ms)
+        else:
+            identity = occurrence_id(name, schedule_id, rule, due_of(entry))
+            progress = ScheduleProgress(rule, offset_of(entry), next_ms)
+            schedule = schedule.occurrence(due_of(entry), next_ms)
+        headers = [*schedule.headers, (DELIVERY_ID, identity)]
+        return DueRecord(entry, schedule_id, schedule._replace(headers=headers), progress)
 
     def _partition(self, due: DueRecord) -> int:
         schedule, count = due.schedule, len(self.target.partitions)
@@ -91,21 +120,28 @@ class DeliveryPlan:
     def _rows(self, rows: Sequence[DueRecord]) -> list[PlainRow]:
         return [(due.schedule.key, due.schedule.value, due.schedule.headers, self._now_ms) for due in rows]
 
-    def encoded(self, partition: int, is_wanted: Callable[[Entry], bool], producer: ProducerEpoch) -> list[bytearray]:
+    def encoded(
+        self, partition: int, is_wanted: Callable[[DueRecord], bool], producer: ProducerEpoch
+    ) -> list[bytearray]:
         """The batches for a partition, as the first ones of a producer's transaction."""
         batches, sequence = [], 0
         for group in self.batches[partition]:
-            if wanted := [due for due in group if is_wanted(due.entry)]:
+            if wanted := [due for due in group if is_wanted(due)]:
                 batches.append(_transactional(self._rows(wanted), producer, sequence))
                 sequence += len(wanted)
         return batches
 
     def tombstones(self, producer: ProducerEpoch) -> bytearray:
-        """The batch that removes the records from the schedule topic."""
+        """The batch that removes the records from the schedule topic, and advances the recurring ones."""
         rows: list[PlainRow] = []
         for partition, groups in self.batches.items():
-            headers = [(DELIVERED, b"%d" % partition)]
-            rows += [(due.schedule_id, None, headers, self._now_ms) for group in groups for due in group]
+            delivered = DELIVERED, b"%d" % partition
+            for due in chain.from_iterable(groups):
+                if due.progress is None:
+                    rows.append((due.schedule_id, None, [delivered], self._now_ms))
+                else:
+                    key, value, headers = due.progress.stored(due.schedule_id)
+                    rows.append((key, value, [*headers, (DUE, b"%d" % due_of(due.entry)), delivered], self._now_ms))
         return _transactional(rows, producer, 0)
 
     def receipt(self, receipt: Receipt, producer: ProducerEpoch) -> bytearray:

@@ -5,6 +5,9 @@ and a 96-bit digest of its ID. Entries therefore sort by due time, and then in t
 
 An entry stays in its heap when its schedule is replaced or cancelled.
 It is then *stale*, and is dropped at the top of the heap or by `drop_stale`.
+
+The entry of a recurring schedule has the time of its next occurrence, and the offset of its declaration.
+`Recurrences` derives both from several records, so the entry is made only when the log has been read.
 """
 
 from __future__ import annotations
@@ -12,9 +15,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from heapq import heapify, heappop, heappush
+from itertools import islice
+from typing import NamedTuple
 
 from nebula.model import Offset
-from nebula.records.schedules import CANCELLED, DueRow
+from nebula.records.recurrences import Recurrences
+from nebula.records.schedules import CANCELLED, PROGRESS, DueRow, RuleDeclaration, ScheduleProgress
 
 Entry = int
 Digest = int
@@ -41,6 +47,23 @@ def offset_of(entry: Entry) -> Offset:
     return entry >> OFFSET_SHIFT & OFFSET_MASK
 
 
+def _entry(due_ms: int, offset: Offset, digest: Digest) -> Entry:
+    return due_ms << DUE_SHIFT | offset << OFFSET_SHIFT | digest
+
+
+class OpenDeclaration(NamedTuple):
+    schedule_id: bytes
+    declaration: RuleDeclaration
+    follows_cancellation: bool
+    """Whether its transaction has ended the schedule first, which then begins anew."""
+
+
+class OpenProgress(NamedTuple):
+    schedule_id: bytes
+    progress: ScheduleProgress
+    offset: Offset
+
+
 class ScheduleIndex:
     """Follows a log in order, as a `read_committed` consumer would.
     Of an ID's committed records, the last in the log counts."""
@@ -61,6 +84,15 @@ class ScheduleIndex:
         """By producer ID, the records of open transactions that no committed record follows."""
         self._held: dict[Digest, Entry] = {}
         """Due entries whose IDs an open transaction has written (rule 2)."""
+        self.recurrences = Recurrences()
+        self._recurring: dict[Digest, bytes] = {}
+        """The IDs that `recurrences` knows."""
+        self._changed: dict[bytes, None] = {}
+        """The recurring schedules whose entries are outdated."""
+        self._open_declarations: dict[int, dict[Digest, OpenDeclaration]] = {}
+        """By producer ID, the declarations among the records of `_open`."""
+        self._open_progress: dict[int, dict[Digest, OpenProgress]] = {}
+        """By producer ID, the progress records of open transactions, under the digests of their schedules."""
 
     # ── following the log ───────────────────────────────────────────────────────────────────────────────────────────
 
@@ -69,6 +101,11 @@ class ScheduleIndex:
         Invalid schedules are due at once, to be refused."""
         written = None if producer_id is None else self._open.setdefault(producer_id, {})
         for offset, schedule_id, due_ms in rows:
+            if not isinstance(due_ms, int):
+                self._add_recurring(offset, schedule_id, due_ms, producer_id)
+                continue
+            if due_ms == CANCELLED and self._recurring and schedule_id.startswith(PROGRESS):
+                self._delete_progress(schedule_id.removeprefix(PROGRESS))
             if due_ms < CANCELLED:
                 due_ms = max(0, due_of(self._boundary) - 1)
             digest = digest_of(schedule_id)
@@ -77,18 +114,84 @@ class ScheduleIndex:
                 self._commit(digest, entry)
             else:
                 written[digest] = entry
+                if producer_id in self._open_declarations:
+                    self._open_declarations[producer_id].pop(digest, None)
+
+    def _add_recurring(
+        self, offset: Offset, key: bytes, timing: RuleDeclaration | ScheduleProgress, producer_id: int | None
+    ) -> None:
+        schedule_id = key.removeprefix(PROGRESS)
+        digest = digest_of(schedule_id)
+        if isinstance(timing, ScheduleProgress):
+            if producer_id is None:
+                self._advance(digest, schedule_id, timing)
+            else:
+                self._open_progress.setdefault(producer_id, {})[digest] = OpenProgress(schedule_id, timing, offset)
+        elif producer_id is None:
+            self._declare(digest, schedule_id, offset, timing)
+        else:
+            written, declared = self._open[producer_id], self._open_declarations.setdefault(producer_id, {})
+            is_ended = digest in written and (digest not in declared or declared[digest].follows_cancellation)
+            written[digest] = _entry(timing.from_ms, offset, digest)
+            declared[digest] = OpenDeclaration(schedule_id, timing, is_ended)
+
+    def _declare(self, digest: Digest, schedule_id: bytes, offset: Offset, declaration: RuleDeclaration) -> None:
+        self.recurrences.declare(schedule_id, offset, declaration)
+        self._recurring[digest], self._changed[schedule_id] = schedule_id, None
+        self._supersede(digest, offset)
+
+    def _advance(self, digest: Digest, schedule_id: bytes, progress: ScheduleProgress) -> None:
+        self.recurrences.advance(schedule_id, progress)
+        self._recurring[digest], self._changed[schedule_id] = schedule_id, None
+
+    def _delete_progress(self, schedule_id: bytes) -> None:
+        self.recurrences.delete_progress(schedule_id)
+        if schedule_id not in self.recurrences.states:
+            self._recurring.pop(digest_of(schedule_id), None)
+
+    def update_recurring(self) -> Iterator[None]:
+        """Give each recurring schedule that has changed its entry, one at each step."""
+        for schedule_id in list(self._changed):
+            del self._changed[schedule_id]
+            if (progress := self.recurrences.progress(schedule_id)) is not None:
+                digest = digest_of(schedule_id)
+                if not self.is_current(entry := _entry(progress.next_ms, progress.declared, digest)):
+                    self._replace(digest, entry)
+            yield
 
     def end_transaction(self, producer_id: int, committed: bool) -> Iterator[None]:
         """Apply a transaction marker, a slice at each step."""
+        declared = self._open_declarations.pop(producer_id, {})
         for count, (digest, entry) in enumerate(self._open.pop(producer_id, {}).items(), 1):
-            if committed:
+            if not committed:
+                self._release(digest)
+            elif digest in declared:
+                schedule_id, declaration, follows_cancellation = declared[digest]
+                if follows_cancellation:
+                    self.recurrences.end(schedule_id, offset_of(entry))
+                self._declare(digest, schedule_id, offset_of(entry), declaration)
+            else:
                 self._commit(digest, entry)
-            elif digest in self._held:
-                heappush(self._ready, self._held.pop(digest))
             if count % SLICE == 0:
                 yield
+        for digest, (schedule_id, progress, _offset) in self._open_progress.pop(producer_id, {}).items():
+            if committed:
+                self._advance(digest, schedule_id, progress)
+            self._release(digest)
+
+    def _release(self, digest: Digest) -> None:
+        if digest in self._held:
+            heappush(self._ready, self._held.pop(digest))
 
     def _commit(self, digest: Digest, entry: Entry) -> None:
+        """Apply a tombstone, or a schedule that does not recur."""
+        if digest in self._recurring:
+            self.recurrences.end(self._recurring[digest], offset_of(entry))
+        self._replace(digest, entry)
+        if self._open:
+            self._supersede(digest, offset_of(entry))
+
+    def _replace(self, digest: Digest, entry: Entry) -> None:
         table = self._tables[digest % TABLES]
         before = table.pop(digest, None)
         if before is not None:
@@ -103,10 +206,12 @@ class ScheduleIndex:
                 heappush(self._ready, entry)
             else:
                 heappush(self._future, entry)
-        if self._open:
-            for written in self._open.values():
-                if digest in written and offset_of(written[digest]) < offset_of(entry):
-                    del written[digest]
+
+    def _supersede(self, digest: Digest, offset: Offset) -> None:
+        """Drop the records of open transactions that a committed record follows."""
+        for written in self._open.values():
+            if digest in written and offset_of(written[digest]) < offset:
+                del written[digest]
 
     def forget(self, entry: Entry) -> None:
         """Remove a schedule whose record is no longer in the log."""
@@ -158,13 +263,21 @@ class ScheduleIndex:
         return taken
 
     def _hold(self, entry: Entry) -> bool:
-        """Set an entry aside if an open transaction has written its ID."""
+        """Set an entry aside if an open transaction has written its ID or its progress."""
         digest = entry & DIGEST_MASK
-        for written in self._open.values():
-            if digest in written:
-                self._held[digest] = entry
-                return True
+        if self._open and self._is_open(digest):
+            self._held[digest] = entry
+            return True
         return False
+
+    def _is_open(self, digest: Digest) -> bool:
+        is_written = any(digest in written for written in self._open.values())
+        return is_written or any(digest in written for written in self._open_progress.values())
+
+    def unsaved(self, count: int) -> dict[bytes, ScheduleProgress | None]:
+        """Up to `count` IDs whose progress records are to be written, or for None to be deleted."""
+        ids = (each for each in self.recurrences.unsaved if not self._is_open(digest_of(each)))
+        return {each: self.recurrences.progress(each) for each in islice(ids, count)}
 
     def put_back(self, entries: Iterable[Entry]) -> None:
         """Return entries after a delivery, whatever its outcome: only the log says whether they were delivered."""
@@ -186,7 +299,9 @@ class ScheduleIndex:
         return any(digest in written and offset_of(written[digest]) < offset for written in self._open.values())
 
     def has_tombstones_open_before(self, offset: Offset) -> bool:
-        """Whether an open transaction has a tombstone before `offset`."""
+        """Whether an open transaction has a tombstone or a progress record before `offset`."""
+        if any(each.offset < offset for written in self._open_progress.values() for each in written.values()):
+            return True
         return any(
             entry < 0 and offset_of(entry) < offset for written in self._open.values() for entry in written.values()
         )

@@ -20,9 +20,11 @@ from nebula.records.schedules import DueRow, due_times, due_times_in
 from nebula.storage import CorruptLog
 
 READ_BYTES = 256 << 10
-ROWS_AT_ONCE = 1000
+ROWS_AT_ONCE = 250
 ROW_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 1, 4, 10, 2048
 """The work of indexing a record, of decoding one, of reading a batch, and of its size, in the units of `Pace`."""
+RECURRING_ROW_COST, RULE_COST = 20, 100
+"""The work of indexing a declaration or a progress record, and of evaluating a rule."""
 LARGE_BATCH = 16
 """The number of records from which a batch is worth reading ahead in."""
 AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
@@ -42,6 +44,8 @@ class ScheduleReader:
         self._term = replica.term
         self.position: Offset = 0
         """The index has all records before this offset."""
+        self._read_until: Offset = 0
+        """Like `position`, but the entries of recurring schedules may be outdated."""
         self._ahead: dict[Offset, Record] = {}
         self._ahead_bytes = 0
         self._upcoming: list[Offset] = []
@@ -67,18 +71,22 @@ class ScheduleReader:
     async def catch_up(self) -> None:
         """Give the index all records that are committed now."""
         until, pace = self._replica.high_watermark, Pace(self._turns)
-        while self.position < until:
-            chunks = self._read(self.position, READ_BYTES)
+        while self._read_until < until:
+            chunks = self._read(self._read_until, READ_BYTES)
             if not chunks:  # what ends the log holds no record
-                self.position = until
+                self._read_until = until
             for chunk in chunks:
                 for cost in self._index_chunk(memoryview(chunk)):
                     if pace.spend(cost):
                         await pace.rest()
+        for _ in self._index.update_recurring():
+            if pace.spend(RULE_COST):
+                await pace.rest()
+        self.position = self._read_until
 
     def _index_chunk(self, chunk: memoryview) -> Iterator[int]:
         """Index whole batches, and yield the cost of each step. Consecutive ordinary batches are decoded together."""
-        start, end_offset = 0, self.position
+        start, end_offset = 0, self._read_until
         for at, header in self._batches(chunk):
             end_offset = header.end_offset
             if not header.attributes & (CODEC_MASK | TRANSACTIONAL | CONTROL):
@@ -92,13 +100,13 @@ class ScheduleReader:
                 yield from self._index_batch(chunk[at:start], header)
             yield BATCH_COST
         yield from self._index_records(chunk[start:])
-        self.position = end_offset
+        self._read_until = end_offset
 
     def _batches(self, chunk: memoryview) -> list[tuple[int, Header]]:
         try:
             batches = list(walk(chunk))
         except InvalidBatch as bad:
-            raise CorruptLog(f"{self._replica.name} at {self.position}: {bad}") from bad
+            raise CorruptLog(f"{self._replica.name} at {self._read_until}: {bad}") from bad
         for at, header in batches:
             self._verify(chunk, at, header)
         return batches
@@ -122,7 +130,8 @@ class ScheduleReader:
     def _add(self, rows: Iterator[DueRow], producer_id: int | None) -> Iterator[int]:
         while some := list(islice(rows, ROWS_AT_ONCE)):
             self._index.add(some, producer_id)
-            yield ROW_COST * len(some)
+            recurring = sum(not isinstance(row[2], int) for row in some) if self._index.recurrences.states else 0
+            yield ROW_COST * len(some) + RECURRING_ROW_COST * recurring
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredList
@@ -11,20 +11,32 @@ from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.process.clock import DatedClock, Timer, pause
-from nebula.broker.process.turns import Turns
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.schedules.batching import DeliveryPlan
+from nebula.broker.schedules.batching import DeliveryPlan, DueRecord
 from nebula.broker.schedules.index import Entry, ScheduleIndex, due_of, offset_of
-from nebula.broker.schedules.log_reader import ScheduleReader
+from nebula.broker.schedules.log_reader import RULE_COST, ScheduleReader
+from nebula.broker.schedules.pending_limit import PendingLimit
 from nebula.broker.schedules.transactions import DeliveryProducer, TransactionCalls
 from nebula.broker.schedules.types import Delivery, ListedSchedule, RecentDeliveries, ScheduleStatus
 from nebula.cluster.admission import Admission
 from nebula.cluster.configs import FENCED, MAX_PENDING, UNRECONCILED, effective_config, is_being_promoted
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import SCHEDULES
+from nebula.levels import RECURRING_SCHEDULES, SCHEDULES
 from nebula.model import NebulaError, Offset
-from nebula.records.schedules import MAX_DELIVERY_RECORDS, Receipt, target_of
+from nebula.records.batch import read_header
+from nebula.records.record import Record, build_batch
+from nebula.records.recurrence_rules import InvalidRule, RecurrenceRule
+from nebula.records.schedules import (
+    LEVEL_TOO_LOW,
+    MAX_DELIVERY_RECORDS,
+    PROGRESS,
+    Receipt,
+    RuleDeclaration,
+    target_of,
+    timing_of,
+)
 from nebula.storage import CorruptLog
 
 MAX_BYTES = 1 << 20
@@ -60,6 +72,7 @@ class Scheduler:
         self._cluster, self._calls, self._clock, self._turns = cluster, calls, clock, turns
         self.index = ScheduleIndex(self._now_ms())
         self._reader = ScheduleReader(replica, self.index, turns)
+        self._limit = PendingLimit(self.index)
         self._producer = DeliveryProducer(name, calls)
         self.loaded = False
         self._first_offset = replica.end.offset
@@ -85,23 +98,26 @@ class Scheduler:
 
     def start(self) -> None:
         self.replica.watch(self.wake)
-        self.replica.schedule_refusal = self._limit_refusal
+        self.replica.admit_schedules = self._admit
         self._running = Deferred.fromCoroutine(self._run())
         self._running.addErrback(lambda failure: failure.trap(CancelledError) and None)
 
     def stop(self) -> None:
         self.replica.unwatch(self.wake)
-        self.replica.schedule_refusal = lambda _schedule_id: ""  # which frees the index
+        self.replica.admit_schedules = lambda _ids: ()  # which frees the index
         if self._running is not None:
             self._running.cancel()
 
-    def _limit_refusal(self, schedule_id: bytes) -> str:
-        """Why no schedule with this ID is accepted now; empty if one is. A replacement always is."""
+    def _admit(self, ids: Sequence[bytes]) -> list[tuple[int, str]]:
+        """The position of each ID for which the limit of pending schedules leaves no room, and the reason."""
         target = self._cluster.topic(self.target)
         limit = int(effective_config(target.configs if target is not None else {}, MAX_PENDING))
-        if self.index.pending < limit or self.index.is_pending(schedule_id):
-            return ""
-        return f"{self.target} has reached its limit of {limit:,} pending schedules ({MAX_PENDING})"
+        self._limit.release(self._reader.position, self.replica.end.offset)
+        reason = (
+            f"{self.target} has reached its limit of {limit:,} pending schedules. "
+            f"Wait for deliveries, cancel schedules, or raise the topic's config {MAX_PENDING}"
+        )
+        return [(position, reason) for position in self._limit.admit(ids, limit, self.replica.end.offset)]
 
     def _now_ms(self) -> int:
         """The time that has certainly come (rule 1)."""
@@ -133,13 +149,16 @@ class Scheduler:
         """Catch up with the log, and then either make one delivery or wait."""
         if not self.replica.serving:
             return await self._wait(RETRY_S)
+        read_at_ms = self._now_ms()  # each change that was acknowledged before this time is read next
         await self._reader.catch_up()
+        self._limit.release(self._reader.position, self.replica.end.offset)
         for _ in self.index.drop_stale():
             await self._turns.next()
         self.loaded = True
-        began, now_ms = self._clock.seconds(), self._now_ms()
+        began, now_ms = self._clock.seconds(), min(read_at_ms, self._now_ms())
         has_more = self.index.advance(now_ms)
         self._reader.expire(now_ms)
+        await self._save_progress()
         if not self.index.pending:
             self._error = ""
             return await self._idle(None)
@@ -156,6 +175,18 @@ class Scheduler:
         self._error = ""
         due_ms = self.index.next_due_ms
         await self._idle(RETRY_S if due_ms is None else min(RETRY_S, (due_ms - self._now_ms()) / 1000))
+
+    async def _save_progress(self) -> None:
+        """Write the progress of schedules that were declared with a new rule, and delete that of cancelled ones."""
+        unsaved = self.index.unsaved(MAX_DELIVERY_RECORDS)
+        if unsaved and self._may_recur and not (self._pause_reason() or self._unreconciled()) and self.alive:
+            rows = [(PROGRESS + key, None, []) if each is None else each.stored(key) for key, each in unsaved.items()]
+            batch = build_batch((*row, self._clock.wall_ms()) for row in rows)
+            await self.replica.append(batch, read_header(batch))
+
+    @property
+    def _may_recur(self) -> bool:
+        return self._cluster.finalized(RECURRING_SCHEDULES)
 
     def _pause_reason(self) -> str:
         """Why this cluster must not deliver the schedules (rule 3); empty if it may."""
@@ -237,8 +268,9 @@ class Scheduler:
         for entry in [entry for entry, record in found.items() if record is None]:
             self.index.forget(entry)
         records = {entry: record for entry, record in found.items() if record is not None}
+        successors = await self._successors(records) if self.index.recurrences.states else {}
         await self._turns.next()
-        plan = DeliveryPlan(records, target, self._calls.admitted, self._clock.wall_ms())
+        plan = DeliveryPlan(records, successors, target, self._calls.admitted, self._clock.wall_ms())
         for partition in list(plan.batches):
             group = target.partitions[partition].group
             if self._cluster.live_leader(group)[0] is None and not self._cluster.unled_lately(group):
@@ -247,14 +279,28 @@ class Scheduler:
                 plan.refuse_partition(partition, self._failing[partition])
         return plan
 
+    async def _successors(self, records: Mapping[Entry, Record]) -> dict[Entry, int | str]:
+        """For each recurring schedule, the time of the occurrence after the due one, or why it is unknown."""
+        found, now_ms, pace = dict[Entry, int | str](), self._now_ms(), Pace(self._turns)
+        for entry, record in records.items():
+            if isinstance(timing := timing_of(record), RuleDeclaration):
+                try:  # a copied rule may need a higher level, or newer time zones
+                    found[entry] = timing.rule.next_ms(due_of(entry), now_ms) if self._may_recur else LEVEL_TOO_LOW
+                except InvalidRule as invalid:
+                    found[entry] = str(invalid)
+                if pace.spend(RULE_COST):
+                    await pace.rest()
+        return found
+
     async def _deliver(self, plan: DeliveryPlan, producer: ProducerEpoch) -> None:
         """Run the transaction that the package's docstring describes."""
         await self._turns.next()
-        entries = [due.entry for due in plan.records]
+        due_records = plan.records
+        removed = [due.entry for due in due_records if due.progress is None]
         first = await self._producer.append_here(self.replica, plan.tombstones(producer))
         await self._reader.catch_up()
-        if self._reader.position <= first or any(self.index.is_rewritten_before(entry, first) for entry in entries):
-            self._size = max(1, len(entries) // 2)
+        if self._reader.position <= first or any(self.index.is_rewritten_before(entry, first) for entry in removed):
+            self._size = max(1, len(due_records) // 2)
             return await self._producer.end(commit=False)
         self._size = min(MAX_DELIVERY_RECORDS, 2 * self._size)
         written: dict[int, tuple[Offset, Offset]] = {}
@@ -264,14 +310,20 @@ class Scheduler:
                 return await self._producer.end(commit=False)
         ends = {partition: end for partition, (_first, end) in written.items()}
         topic = self._cluster.topic(self.name)
-        receipt = Receipt(plan.target.topic_id, topic.topic_id if topic else "", first, len(entries), ends)
+        receipt = Receipt(plan.target.topic_id, topic.topic_id if topic else "", first, len(due_records), ends)
         last = await self._producer.append_here(self.replica, plan.receipt(receipt, producer))
         self._serial += 1
         records = [[partition, *offsets] for partition, offsets in written.items()]
         self._recent.append({"tombstones": [first, last + 1], "records": records})
         await self._producer.end(commit=True)
-        self.delivered += sum(map(self.index.is_current, entries))
+        self.delivered += sum(map(self._is_wanted, due_records))
         self._error = ""
+
+    def _is_wanted(self, due: DueRecord) -> bool:
+        """Whether a record is still to be delivered. An occurrence is if its progress record takes effect."""
+        if due.progress is None:
+            return self.index.is_current(due.entry)
+        return self.index.recurrences.accepts(due.schedule_id, due.progress)
 
     async def _send(
         self,
@@ -287,7 +339,7 @@ class Scheduler:
                 self._producer.send(plan.target, partition, batches, partition not in self._failing)
             )
             for partition in partitions
-            if (batches := plan.encoded(partition, self.index.is_current, producer))
+            if (batches := plan.encoded(partition, self._is_wanted, producer))
         }
         outcomes: list[tuple[bool, Any]] = await DeferredList(sent.values(), consumeErrors=True)
         for partition, (is_written, outcome) in zip(sent, outcomes, strict=True):
@@ -372,16 +424,21 @@ class Scheduler:
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)
             entries = entries[len(found) :]
-            rows += [
-                {
-                    "id": (record.key or b"").decode("utf-8", "backslashreplace"),
-                    "due_ms": due_of(entry),
-                    "offset": offset_of(entry),
-                }
-                for entry, record in found.items()
-                if record is not None
-            ]
+            rows += [_listed_schedule(entry, record) for entry, record in found.items() if record is not None]
         return rows
+
+
+def _listed_schedule(entry: Entry, record: Record) -> ListedSchedule:
+    timing = timing_of(record)
+    cron, zone, every_ms = timing.rule if isinstance(timing, RuleDeclaration) else RecurrenceRule()
+    return {
+        "id": (record.key or b"").decode("utf-8", "backslashreplace"),
+        "due_ms": due_of(entry),
+        "offset": offset_of(entry),
+        "cron": cron or None,
+        "zone": zone or None,
+        "every_ms": every_ms or None,
+    }
 
 
 def unknown_status(target: str, state: Any, error: str) -> ScheduleStatus:

@@ -99,9 +99,13 @@ class Schedules(NodeService, ClusterListener):
 
     async def _status(self, target: str, count: int) -> ScheduleStatus:
         try:
-            return await self._ask_leader(target, get_schedule_status, count)
+            status = await self._ask_leader(target, get_schedule_status, count)
         except NebulaError as error:
             return unknown_status(target, "unavailable", str(error))
+        for row in status["next"]:
+            if "cron" not in dict(row):  # the leader runs an earlier release
+                row["cron"] = row["zone"] = row["every_ms"] = None
+        return status
 
     async def statuses(self, reader: Caller) -> list[ScheduleStatus]:
         """The status of each topic that has a schedule topic, and that the reader may describe."""

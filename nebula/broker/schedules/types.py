@@ -11,6 +11,9 @@ class ListedSchedule(TypedDict):
     id: Annotated[str, "its ID. Bytes that are not UTF-8 are shown as escape sequences"]
     due_ms: Annotated[int, "the due time, in milliseconds since 1970"]
     offset: Annotated[int, "the offset of its record in the schedule topic"]
+    cron: Annotated[str | None, "the cron expression, if it recurs by one"]
+    zone: Annotated[str | None, "the time zone of `cron`"]
+    every_ms: Annotated[int | None, "the interval in milliseconds, if it recurs by one"]
 
 
 class ScheduleStatus(TypedDict):

@@ -24,7 +24,7 @@ from nebula.client.core.batches import (
 from nebula.client.core.cluster import Cluster, KnownTopic, error_without_remedy
 from nebula.client.core.loop import Alarm, Loop, Promise
 from nebula.client.core.network import Environment
-from nebula.client.core.schedules import find_schedule_topic
+from nebula.client.core.schedules import find_schedule_topic, is_schedule
 from nebula.client.core.sender import Sender
 from nebula.client.core.settings import CODECS
 from nebula.client.core.transactions import ClientTransactions
@@ -41,7 +41,7 @@ from nebula.errors.client import (
 from nebula.errors.words import format_count
 from nebula.model import TopicPartition
 from nebula.records.partitioner import partition_of
-from nebula.records.schedules import AT, target_of
+from nebula.records.schedules import target_of
 
 
 class Producer:
@@ -314,7 +314,7 @@ class Producer:
         return all(each.row[0][1] is None for each in self._unrouted.get(topic, ()))
 
     def _has_no_schedule(self, topic: str) -> bool:
-        return not any(name == AT for each in self._unrouted.get(topic, ()) for name, _value in each.row[0][2])
+        return not any(is_schedule(each.row[0][2]) for each in self._unrouted.get(topic, ()))
 
     def _fail_unrouted(self, topic: str, error: ClientError) -> None:
         self.spoil(error)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime, timedelta, tzinfo
 from numbers import Real
-from typing import Any
+from typing import Any, NamedTuple
 from uuid import uuid4
 
 from nebula.client.core.admin import TopicCalls
@@ -25,11 +25,17 @@ from nebula.errors.client import (
     UnsupportedByBroker,
 )
 from nebula.levels import LEVEL_FEATURE, SCHEDULES
+from nebula.records.record import HeaderPair
+from nebula.records.recurrence_rules import INTERVALS_MS, InvalidRule, RecurrenceRule
 from nebula.records.schedules import (
+    AT,
     DUE_MS,
+    FROM,
+    LEVEL_TOO_LOW,
     MAX_ID_BYTES,
     MAX_TARGET_LENGTH,
-    OWN_HEADERS,
+    NO_DUE_TIME,
+    RESERVED_HEADERS,
     Schedule,
     schedule_topic,
     target_of,
@@ -38,6 +44,10 @@ from nebula.wire import API_VERSIONS
 
 When = datetime | timedelta | float
 """A moment, a delay from now, or seconds since 1970."""
+Interval = timedelta | float
+"""A span of time, or seconds."""
+Zone = str | tzinfo
+"""The name of a time zone, or its `ZoneInfo`."""
 MAX_LISTED = 1000
 UNSUPPORTED = (
     f"scheduled records need Nebula at cluster level {SCHEDULES}. When all nodes run 0.4 or later, run `nebula upgrade`"
@@ -53,9 +63,15 @@ class PendingSchedule:
     id: str
     """The ID for `cancel_schedule`, or for replacing it."""
     at: datetime
-    """The due time, in UTC."""
+    """The due time, in UTC. For a recurring schedule, that of its next occurrence."""
     offset: int
     """The offset of its record in the schedule topic."""
+    cron: str | None = None
+    """The cron expression, if the schedule recurs by one."""
+    zone: str | None = None
+    """The time zone of `cron`."""
+    every: timedelta | None = None
+    """The interval, if the schedule recurs by one."""
 
 
 @fields_in_help
@@ -80,6 +96,17 @@ class TopicSchedules:
     """Why records are not delivered; empty if nothing hinders them."""
     next: list[PendingSchedule]
     """The schedules that are due first. Empty unless one topic was asked for, by a user who may read it."""
+
+
+class RuleOptions(NamedTuple):
+    """The arguments of `publish` that make a schedule recur, as the program gave them."""
+
+    cron: Any = None
+    zone: Any = None
+    every: Any = None
+
+
+NO_RULE = RuleOptions()
 
 
 def due_ms(at: Any, now_ms: int) -> int:
@@ -121,6 +148,54 @@ def due_ms_of_text(at: str, now_ms: int) -> int:
     raise invalid_argument("at", at, "a delay such as 10m, @SECONDS, @MILLISECONDS, or a date")
 
 
+def interval_of_text(every: str) -> timedelta:
+    """An interval such as 10m. :raises InvalidArgument: the text is none."""
+    interval_ms = duration_ms(every)
+    if interval_ms is None or interval_ms >= INTERVALS_MS.stop:
+        raise invalid_argument("every", every, "an interval from 1s to 100 years, such as 10m (or s, h, d, w)")
+    return interval_ms * MILLISECOND
+
+
+def schedule_times(at: Any, schedule_id: Any, options: RuleOptions, now_ms: int) -> tuple[int, RecurrenceRule | None]:
+    """The due time of a schedule or of its first occurrence, and its rule if it recurs.
+
+    :raises InvalidArgument: the options are invalid, or contradict each other.
+    """
+    cron, zone, every = options
+    if zone is not None and cron is None:
+        raise InvalidArgument("zone needs `cron`, the expression whose time zone it is")
+    if cron is None and every is None:
+        if at is None:
+            raise InvalidArgument("schedule_id needs `at`, the time at which to deliver the record, `cron` or `every`")
+        return due_ms(at, now_ms), None
+    if cron is not None and every is not None:
+        raise InvalidArgument("cron and every cannot be combined: a schedule has one rule")
+    if schedule_id is None:
+        raise InvalidArgument("a recurring schedule needs an ID, or each start of the program would add another")
+    try:
+        rule = RecurrenceRule(every_ms=_interval_ms(every)) if cron is None else _cron_rule(cron, zone)
+        return rule.first_ms(due_ms(rule.every_ms * MILLISECOND if at is None else at, now_ms)), rule
+    except InvalidRule as invalid:
+        raise InvalidArgument(str(invalid)) from None
+
+
+def _interval_ms(every: Any) -> int:
+    seconds = every.total_seconds() if isinstance(every, timedelta) else every
+    is_number = isinstance(seconds, Real) and not isinstance(seconds, bool)
+    if not (is_number and INTERVALS_MS.start <= seconds * 1000 <= INTERVALS_MS[-1]):
+        raise invalid_argument("every", every, "a timedelta or a number of seconds, from 1 second to 100 years")
+    return round(float(seconds) * 1000)
+
+
+def _cron_rule(cron: Any, zone: Any) -> RecurrenceRule:
+    name = "UTC" if zone is None or zone is UTC else getattr(zone, "key", None) or zone
+    rule = RecurrenceRule.of_cron(
+        check_text("cron", cron, 'a str such as "0 3 * * *"'),
+        check_text("zone", name, 'a ZoneInfo, or a name such as "Europe/Berlin"'),
+    )
+    return RecurrenceRule.of(dict(rule.headers()))  # as the broker will read it
+
+
 def schedule_key(schedule_id: Any) -> bytes:
     key = check_text("schedule_id", schedule_id).encode()
     if not 0 < len(key) <= MAX_ID_BYTES:
@@ -140,23 +215,24 @@ def topic_for_schedules(topic: Any) -> str:
     return schedule_topic(name)
 
 
-def schedule_record(record: tuple[Any, ...], at: Any, schedule_id: Any, now_ms: int) -> tuple[Any, ...]:
+def schedule_record(
+    record: tuple[Any, ...], at: Any, schedule_id: Any, now_ms: int, options: RuleOptions = NO_RULE
+) -> tuple[Any, ...]:
     """The record that schedules `record`. Both are key, value, partition, headers and timestamp.
 
     :raises ClientError: it is invalid.
     """
     key, value, partition, headers, timestamp_ms = record
-    if at is None:
-        raise InvalidArgument("schedule_id needs `at`, the time at which to deliver the record")
+    first_ms, rule = schedule_times(at, schedule_id, options, now_ms)
     if timestamp_ms is not None:
         raise InvalidArgument(
-            "timestamp_ms cannot be combined with `at`: a scheduled record has the time of its delivery"
+            "timestamp_ms cannot be combined with a schedule: its record has the time of its delivery"
         )
     (key, value, headers, _now), _size, partition = outgoing(key, value, partition, headers, None, now_ms)
     for name, _content in headers:
-        if name in OWN_HEADERS:
+        if name in RESERVED_HEADERS:
             raise InvalidRecord(f"the header {name} is reserved in a scheduled record")
-    stored_value, stored_headers = Schedule(due_ms(at, now_ms), key, value, headers, partition).stored()
+    stored_value, stored_headers = Schedule(first_ms, key, value, headers, partition, rule).stored()
     return schedule_key(uuid4().hex if schedule_id is None else schedule_id), stored_value, 0, stored_headers, None
 
 
@@ -168,6 +244,18 @@ async def cluster_level(cluster: Cluster, deadline: float) -> int:
     )
     levels = {row["name"]: row["max_version_level"] for row in response.body.get("finalized_features", ())}
     return int(levels.get(LEVEL_FEATURE, 0))
+
+
+def is_schedule(headers: Iterable[HeaderPair]) -> bool:
+    return any(name in (AT, FROM) for name, _content in headers)
+
+
+def unsupported_rule(headers: Iterable[HeaderPair], reason: str | None) -> UnsupportedByBroker | None:
+    """The error for a record that a broker has refused for this reason, if that means that it has no recurring
+    schedules. Nodes of earlier releases miss the due time."""
+    if (reason or "").endswith((NO_DUE_TIME, LEVEL_TOO_LOW)) and any(name == FROM for name, _content in headers):
+        return UnsupportedByBroker(LEVEL_TOO_LOW)
+    return None
 
 
 async def find_schedule_topic(
@@ -221,10 +309,15 @@ async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, dead
             row["late_s"],
             None if row["next_due_ms"] is None else _moment(row["next_due_ms"]),
             row["error"],
-            [PendingSchedule(each["id"], _moment(each["due_ms"]), each["offset"]) for each in row["next"]],
+            list(map(_pending_schedule, row["next"])),
         )
         for row in report
     ]
+
+
+def _pending_schedule(row: dict[str, Any]) -> PendingSchedule:
+    every = row["every_ms"] * MILLISECOND if row.get("every_ms") else None
+    return PendingSchedule(row["id"], _moment(row["due_ms"]), row["offset"], row.get("cron"), row.get("zone"), every)
 
 
 def _moment(time_ms: int) -> datetime:

@@ -11,6 +11,7 @@ from nebula.client.core.batches import OutgoingBatch, PartitionQueue
 from nebula.client.core.cluster import Cluster, pause
 from nebula.client.core.connection import Connection, NodeResponse
 from nebula.client.core.network import Address
+from nebula.client.core.schedules import unsupported_rule
 from nebula.client.core.settings import CODECS
 from nebula.client.core.transactions import OVER
 from nebula.errors.client import (
@@ -330,7 +331,8 @@ class Sender:
             hinted = row is not None and self._cluster.metadata.hint(queue.tp, row)
             self._retry(queue, batch, error, hinted)
         else:
-            self._give_up(queue, batch, error)
+            unsupported = unsupported_rule(batch.rows[0][2], message) if len(batch.rows) == 1 else None
+            self._give_up(queue, batch, unsupported or error)
 
     def _retry(self, queue: PartitionQueue, batch: OutgoingBatch, error: ClientError, at_once: bool = False) -> None:
         if self._transactions is not None and self._transactions.aborts:
@@ -385,9 +387,10 @@ class Sender:
         queue.sent.remove(batch)
         self._free_numbers(queue, batch)
         for index in reversed(bad):
+            unsupported = unsupported_rule(batch.rows[index][2], named[index])
             target, which = batch.take_out(index)
             text = f"publishing to {queue.tp}: {named[index]}" if named[index] else error.text
-            refused = from_kafka(error.kafka_code or 0, text)
+            refused = unsupported or from_kafka(error.kafka_code or 0, text)
             if self._transactions is not None:
                 self._transactions.fail(refused)
             target.failed(which, refused)

@@ -9,8 +9,21 @@ from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being_promoted
 from nebula.levels import SIXTH
 from nebula.model import NotLeading
-from nebula.records.schedules import AT, DELIVERED, DELIVERY_ID, Receipt, delivery_id
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.schedules import (
+    AT,
+    DELIVERED,
+    DELIVERY_ID,
+    NEXT,
+    Receipt,
+    Schedule,
+    ScheduleProgress,
+    delivery_id,
+    occurrence_id,
+    timing_of,
+)
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase
+from tests.broker.upkeep.node import records_in
 
 TIER = "quick"
 
@@ -50,6 +63,19 @@ class ScheduleTests(ManualMirrorCase):
         self.order("delete")
         self.run_for(1)
         self.assertEqual(self.corrections(), [f"recovered-{FIRST_ID.decode()}=1"])
+
+    def test_a_delivered_occurrence_is_passed(self):
+        """If this failed, a promoted mirror would deliver an occurrence again."""
+        rule = RecurrenceRule(every_ms=1000)
+        self.schedules.publish("rule=3", headers=Schedule(START_MS, None, b"3", [], rule=rule).stored()[1])
+        identity = occurrence_id("orders", b"rule", rule, START_MS)
+        self.log.publish("rule=3", headers=[(DELIVERY_ID, identity), (NEXT, b"%d" % (START_MS + 1000))])
+        self.follow()
+        self.assertTrue(self.promote())
+        self.run_for(1)
+        *_, last = records_in(self.replica(SCHEDULES).batches_at(0, 1 << 20, self.schedules.end + 1).chunks)
+        self.assertEqual(timing_of(last), ScheduleProgress(rule, 2, START_MS + 1000))
+        self.assertIn("advanced 1 recurring schedule", self.configs(SCHEDULES)[PROMOTION])
 
     def test_a_confirmed_delivery_needs_no_correction(self):
         """If this failed, a delivery that both topics have would be repeated."""

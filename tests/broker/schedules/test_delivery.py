@@ -307,7 +307,26 @@ class HindranceTests(ScheduleCase):
         for name, refused in (b"a", [False, False]), (b"b", [False, True]):
             self.add(schedule(name, 1))
             self.wait(1)
-            self.assertEqual([bool(self.own.schedule_refusal(each)) for each in (b"a", b"new")], refused)
+            self.assertEqual([bool(self.own.admit_schedules([each])) for each in (b"a", b"new")], refused)
+
+    def test_a_burst_at_the_limit(self):
+        """If this failed, schedules that are not committed yet would not count, or refused ones would."""
+        self.node.configure(**{MAX_PENDING: "3"})
+        self.add(schedule(b"a", 1))
+        self.wait(1)
+
+        def refused(*ids):
+            return [position for position, _reason in self.own.admit_schedules(ids)]
+
+        self.assertEqual(refused(b"a", b"b", b"b", b"c", b"d", b"e"), [4, 5])
+        for name in b"d", b"e":
+            self.assertEqual(refused(name), [])
+            write(self.own, schedule(name, 1))
+        self.assertEqual((refused(b"d", b"f"), self.scheduler.index.pending), ([1], 1))
+        self.assertIn(f"raise the topic's config {MAX_PENDING}", self.own.admit_schedules([b"f"])[0][1])
+        self.add(cancellation(b"e"))
+        self.wait(1)
+        self.assertEqual(refused(b"f", b"g"), [1])
 
     def test_permissions_of_reports(self):
         """If this failed, a user could learn about the deliveries of any topic."""

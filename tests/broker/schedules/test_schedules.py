@@ -205,7 +205,10 @@ class ScheduleTopicTests(ScheduleTopicCase):
             self.client.publish("jobs", "k", "v", at=HOUR, schedule_id=name)
         self.assertEqual(status(self.client).pending, 2)
         refused = self.assertRaises(RecordRefused, self.client.publish, "jobs", "k", "v", at=HOUR)
-        self.assertIn("limit of 2 pending schedules (nebula.schedules.max.pending)", str(refused))
+        self.assertRegex(
+            str(refused), "limit of 2 pending schedules.* raise the topic.s config nebula.schedules.max.pending"
+        )
+        self.assertNotIn("key", str(refused))
         self.assertEqual(http(self.broker, "POST", "/topics/jobs/schedules?at=1h", b"v")[0], 422)
         self.client.publish("jobs", "k", "replaced", at=HOUR, schedule_id="a")
         self.client.cancel_schedule("jobs", "b")
@@ -281,7 +284,8 @@ class ScheduleTopicTests(ScheduleTopicCase):
             self.assertEqual(ask("POST", f"at={at}&id=a", b"later"), (200, last))
         first, second = ask("POST", "at=1h&lines=true&key=k", two)[1]["records"]
         self.assertEqual(ask("DELETE", f"id={first['id']}")[0], 200)
-        self.assertEqual(ask("GET")[1]["next"], [second, last])
+        no_rule = dict.fromkeys(("cron", "zone", "every_ms"))
+        self.assertEqual(ask("GET")[1]["next"], [second | no_rule, last | no_rule])
         self.assertEqual(unlike("schedules", http(self.broker, "GET", "/api/schedules")[1]), [])
         self.assertEqual(values(self.client), [])
         self.broker.advance(hours=2)
@@ -300,7 +304,13 @@ class ScheduleTopicTests(ScheduleTopicCase):
         self.client.publish("jobs", "k", "v", partition=1, at=HOUR, schedule_id="refused")
         self.assertEqual(run("status").code, 0)
         rows = json.loads(run("list", "jobs", "-o", "json").out)
-        self.assertEqual(rows[1:], [{"id": "later", "at": "2096-10-02T07:06:40.000Z", "offset": 0}])
+        self.assertEqual(
+            rows[1:],
+            [
+                {"id": "later", "at": "2096-10-02T07:06:40.000Z", "offset": 0}
+                | dict.fromkeys(("cron", "zone", "every_s"))
+            ],
+        )
         self.assertIn("1 of 2 pending schedules", run("list", "jobs", "--limit", "1").err)
         self.broker.advance(hours=2)
         failing = run("status", "jobs")

@@ -3,6 +3,7 @@ It writes the schedule topic as any client does."""
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from uuid import uuid4
 
@@ -19,11 +20,13 @@ from nebula.cluster.access.acls import Operation
 from nebula.cluster.schedules import validate_new
 from nebula.cluster.topics import BadTopicName
 from nebula.errors.client import InvalidArgument
-from nebula.levels import SCHEDULES
-from nebula.records.schedules import MAX_ID_BYTES, OWN_HEADERS, Schedule, schedule_topic
+from nebula.levels import RECURRING_SCHEDULES, SCHEDULES
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.schedules import LEVEL_TOO_LOW, MAX_ID_BYTES, RESERVED_HEADERS, Schedule, schedule_topic
 
-PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
+PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", "cron", "zone", "every", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
 LISTED = 100
+EPOCH = datetime.fromtimestamp(0, UTC)
 TIME_FORMS = (
     "a delay such as 10m (or ms, s, h, d, w), @SECONDS or @MILLISECONDS since 1970, or a date. In a URL, write + as %2B"
 )
@@ -64,15 +67,15 @@ class HttpSchedules:
 
     async def _schedule(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
         now_ms = self._clock.wall_ms()
-        due_ms = _due_ms(call, now_ms)
-        posted, ids, partition = await self._in_thread(partial(_posted_schedules, call, due_ms, now_ms))
+        due_ms, rule = _times(call, now_ms)
+        if rule is not None and not self._cluster.finalized(RECURRING_SCHEDULES):
+            raise RecordRequestRefused(501, _sentence(LEVEL_TOO_LOW))
+        posted, ids, partition = await self._in_thread(partial(_posted_schedules, call, due_ms, rule, now_ms))
         checked_partition(partition, await self._records.topic(target, self._records.may_create(target, caller)))
         topic = await self._records.topic(schedule_topic(target), create=True)
+        due = {"due_ms": due_ms} if rule is None else {}  # a rule that is declared again keeps its due time
         return await self._records.write(
-            topic,
-            posted,
-            caller,
-            lambda number, _partition, offset: {"id": ids[number], "due_ms": due_ms, "offset": offset},
+            topic, posted, caller, lambda number, _partition, offset: {"id": ids[number], **due, "offset": offset}
         )
 
     async def _cancel(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
@@ -92,6 +95,25 @@ def _schedule_id(call: HttpCall) -> str:
     return schedule_id
 
 
+def _times(call: HttpCall, now_ms: int) -> tuple[int, RecurrenceRule | None]:
+    """The due time of a schedule or of its first occurrence, and its rule if it recurs."""
+    from nebula.client.core.schedules import RuleOptions, interval_of_text, schedule_times
+
+    cron, zone, every, schedule_id = (call.query.get(name, [None])[-1] for name in ("cron", "zone", "every", "id"))
+    if cron is None and zone is None and every is None:
+        return _due_ms(call, now_ms), None
+    at = EPOCH + timedelta(milliseconds=_due_ms(call, now_ms)) if "at" in call.query else None
+    try:
+        interval = None if every is None else interval_of_text(every)
+        return schedule_times(at, schedule_id, RuleOptions(cron, zone, interval), now_ms)
+    except InvalidArgument as invalid:
+        raise RecordRequestRefused(400, _sentence(invalid.text)) from None
+
+
+def _sentence(text: str) -> str:
+    return f"{text[0].upper()}{text[1:]}."
+
+
 def _due_ms(call: HttpCall, now_ms: int) -> int:
     from nebula.client.core.schedules import due_ms_of_text  # few nodes need the client
 
@@ -104,7 +126,9 @@ def _due_ms(call: HttpCall, now_ms: int) -> int:
         ) from None
 
 
-def _posted_schedules(call: HttpCall, due_ms: int, now_ms: int) -> tuple[PostedBody, list[str], int]:
+def _posted_schedules(
+    call: HttpCall, due_ms: int, rule: RecurrenceRule | None, now_ms: int
+) -> tuple[PostedBody, list[str], int]:
     """The records of a request as schedules, their IDs, and the highest partition that they name."""
     posted = posted_records(call, -1)
     if "id" in call.query and len(posted.records) != 1:
@@ -114,8 +138,8 @@ def _posted_schedules(call: HttpCall, due_ms: int, now_ms: int) -> tuple[PostedB
     for schedule_id, (key, value, headers, timestamp, partition) in zip(ids, posted.records, strict=True):
         if timestamp != -1:
             raise RecordRequestRefused(400, "A scheduled record has the time of its delivery. Omit its timestamp.")
-        if reserved := OWN_HEADERS.intersection(name for name, _content in headers):
+        if reserved := RESERVED_HEADERS.intersection(name for name, _content in headers):
             raise RecordRequestRefused(400, f"The header {min(reserved)} is reserved in a scheduled record.")
-        stored = Schedule(due_ms, key, value, headers, partition).stored()
+        stored = Schedule(due_ms, key, value, headers, partition, rule).stored()
         schedules.append(PostedRecord(schedule_id.encode(), *stored, now_ms, 0))
     return posted._replace(records=schedules), ids, max((each.partition or 0 for each in posted.records), default=0)

@@ -20,7 +20,8 @@ from nebula.model import NebulaError
 from nebula.records.batch import read_header
 from nebula.records.partitioner import partition_of
 from nebula.records.record import build_batch
-from nebula.records.schedules import AT, MAX_ID_BYTES, Schedule, schedule_topic
+from nebula.records.recurrence_rules import RecurrenceRule
+from nebula.records.schedules import AT, MAX_ID_BYTES, Schedule, schedule_topic, timing_of
 from nebula.wire import errors
 from tests.broker.http.nodes import SECURED, allow_all_but, allow_only, finish, stored, stored_values
 from tests.broker.http.rest.case import RestCase, lines
@@ -275,6 +276,22 @@ class ScheduleTests(RestCase):
         self.assertEqual(([each.key.decode() for each in records], len(set(ids))), (["a", *ids, "a"], 2))
         self.assertEqual(Schedule.of(records[0])._replace(headers=()), Schedule(due_ms, b"k", b"v", (), 1))
         self.assertIsNone(records[-1].value)
+
+    def test_recurring_schedules(self):
+        """If this failed, a rule would be lost or changed, or be acknowledged by a cluster that cannot follow it."""
+        for query in "cron=0+3+*+*+*&zone=Asia/Tokyo&at=@3999999999", "every=90s&at=@4000000000":
+            self.assertEqual(self.json(f"POST {SCHEDULED}?id=a&{query}", b"v").keys(), {"id", "offset"})
+        self.assertEqual(
+            [timing_of(each) for each in stored(self.node, schedule_topic("orders")) if each.key == b"a"],
+            [
+                (RecurrenceRule("0 3 * * *", "Asia/Tokyo"), 4_000_039_200_000),
+                (RecurrenceRule(every_ms=90_000), 4_000_000_000_000),
+            ],
+        )
+        for query in "every=1h", "id=a&every=5", "id=a&every=1ms", "id=a&cron=", "id=a&at=1h&zone=UTC":
+            self.assertEqual(self.status(f"POST {SCHEDULED}?{query}"), 400, query)
+        self.node.cluster.state.level = SCHEDULES
+        self.assertEqual(self.status(f"POST {SCHEDULED}?id=a&every=1h"), 501)
 
     def test_invalid_schedules(self):
         """If this failed, a schedule that cannot be delivered or cancelled would be acknowledged."""

@@ -474,6 +474,15 @@ nebula topic describe shop.celery -o json
     send("DELETE", "/topics/cancelled/schedules?id=b", "", since=SIXTH),
     send("POST", "/topics/cancelled/schedules", "no time", "text/plain", status=400, since=SIXTH),
     Step("nebula topic consume __schedules.cancelled -e -s -2 -J", since=SIXTH),
+    Step("nebula topic create recurring -p 1", since=EIGHTH),
+    *lines("""
+nebula schedule create recurring nightly -m v -k k -H h=v --cron '0 3 * * *' --zone Europe/Berlin --at @4000000000
+nebula schedule create recurring hourly -m v --every 1h --at @4000000000
+""", since=EIGHTH),
+    send("POST", "/topics/recurring/schedules?at=@4000000001&id=weekly&every=1w", "v", "text/plain", since=EIGHTH),
+    program("list recurring schedules", """
+print([(each.id, each.at, each.cron, each.zone, each.every) for each in client.schedules("recurring")[0].next])
+""", since=EIGHTH),
     program("list schedules", """
 (status,) = client.schedules("later")
 print(status.topic, status.state, status.pending, status.due, status.late_s, status.next_at, status.error)

@@ -16,10 +16,21 @@ const LATE_S = 5;
 const state = (row) => (row.state === "running" && row.late_s >= LATE_S ? "late" : row.state);
 /** @param {number | null} ms */
 const moment = (ms) => (ms == null ? "–" : clock(ms / 1000));
+/** @type {[string, number][]} */
+const UNITS_MS = [["day", 86400000], ["hour", 3600000], ["minute", 60000], ["second", 1000], ["millisecond", 1]];
+
+/** The rule of a recurring schedule. An interval is exact, in the largest unit that divides it. @param {any} row */
+function rule(row) {
+  if (row.cron) return html`<code>${row.cron}</code> ${row.zone}`;
+  const unit = row.every_ms && UNITS_MS.find(([, ms]) => row.every_ms % ms === 0);
+  return unit ? `every ${plural(row.every_ms / unit[1], unit[0])}` : "no";
+}
 
 /** @param {{topic: string, children?: any}} props */
 const Example = ({ topic, children }) => html`<p>${children} To schedule one with the Python client:</p>
-  <${Command} text=${`client.publish(${JSON.stringify(topic)}, "key", "value", at=timedelta(hours=1))`} />`;
+  <${Command} text=${`client.publish(${JSON.stringify(topic)}, "key", "value", at=timedelta(hours=1))`} />
+  <p>To deliver one every night:</p>
+  <${Command} text=${`client.publish(${JSON.stringify(topic)}, "key", "value", cron="0 3 * * *", schedule_id="nightly")`} />`;
 
 /** @type {import("./ui.js").Column[]} */
 const TOPICS = [
@@ -47,8 +58,9 @@ export function TopicSchedules({ name }) {
     ${topic.next.length > 0 ? html`<${Table} caption=${`Schedules of ${name}`} rows=${topic.next} id=${(row) => row.offset} columns=${[
         { key: "id", name: "ID", show: (row) => html`<a class="name" href=${link(row)}>${row.id}</a>` },
         { key: "due_ms", name: "Due at", num: moment },
+        { key: "rule", name: "Recurs", show: rule },
         { key: "offset", name: "Offset", num: count, wide: true }]} />
-      <p class="soft" style="margin:12px 0">${topic.pending > topic.next.length && `These are the first ${count(topic.next.length)} of ${plural(topic.pending, "schedule")}. `}To cancel a schedule, which discards its record:</p>
+      <p class="soft" style="margin:12px 0">${topic.pending > topic.next.length && `These are the first ${count(topic.next.length)} of ${plural(topic.pending, "schedule")}. `}To cancel a schedule, which discards its record and ends its recurrence:</p>
       <${Command} text=${`nebula schedule cancel ${quoted(name)} ID`} />`
       : topic.pending > 0 && html`<p class="soft">The schedules are listed if you may read this topic, and the console shows the contents of records.</p>`}`;
 }

@@ -25,7 +25,8 @@ SCENES = ("three", "empty", "many", "dying", "broken", "chaos", "alice")
 
 SCHEDULES: Answer = {
     "topic": "orders", "state": "running", "pending": 1, "due": 0, "late_s": 0.0, "next_due_ms": 4 * 10**12,
-    "error": "", "next": [{"id": "invoice-7", "due_ms": 4 * 10**12, "offset": 0}],
+    "error": "",
+    "next": [{"id": "invoice-7", "due_ms": 4 * 10**12, "offset": 0, "cron": None, "zone": None, "every_ms": None}],
 }  # fmt: skip
 
 

@@ -55,6 +55,8 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish(
             "reminders", "bob", "Trial ends", partition=1, at=timedelta(minutes=-3), schedule_id="trial-9"
         )
+        self.client.publish("reminders", "eve", "Report", cron="0 3 1 1 *", zone="Asia/Tokyo", schedule_id="yearly")
+        self.client.publish("reminders", "eve", "Probe", every=timedelta(minutes=90), schedule_id="probe")
         self.looked.go("#/schedules")
         self.see("reminders has 1 scheduled record past due")
         self.see("failing")
@@ -64,6 +66,8 @@ class WorkflowTests(BrowserTestCase):
         self.looked.go("#/topics/reminders/schedules")
         self.see("Configs")
         self.see("Records are waiting: the schedule at offset 1: reminders has no partition 1")
+        self.see("0 3 1 1 * Asia/Tokyo")
+        self.see("every 90 minutes")
         self.looked.check_view("schedules-topic")
         self.page.get_by_role("link", name="invoice-7").click()
         self.page.locator(".opened").get_by_text("Please pay").wait_for()
