@@ -5,7 +5,10 @@ import os
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.cli.apply import command
+from nebula.cli.cluster import connect, parse
+from nebula.errors import NoSuchTopic, TopicProtected
 from nebula.testing import Broker
+from nebula.testing.faults.runs import delete_test_topic
 from tests.cli.apply.files import ENVIRON, EXAMPLE, acl_entry
 from tests.cli.fake_cluster import CommandCase
 
@@ -70,6 +73,14 @@ class ApplyTests(SecuredClusterCase):
         self.apply(0, grown + acl_entry("billing", "describe-configs", "*"), "--yes")
         self.log_in("billing", "new")
         self.apply(10, '[topics."billing.invoices"]\nconfigs.segment.ms = "1h"', "--check")
+
+    def test_a_test_fixture_removes_a_protected_topic(self):
+        """If this failed, an application that protects its topics would break the clean-up of its tests."""
+        self.apply(0, "[topics.t]\nconfigs.nebula.deletion.protection = true", "--yes")
+        with connect(parse(self.address, self.fail)) as client:
+            self.assertRaises(TopicProtected, client.delete_topic, "t")
+            delete_test_topic(client, "t")
+            self.assertRaises(NoSuchTopic, client.describe_topic, "t")
 
     def test_an_interrupted_run_can_be_repeated(self):
         """If this failed, a CI job that was cancelled would need a repair by hand."""
