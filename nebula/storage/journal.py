@@ -105,7 +105,8 @@ class JournalSettings:
     jitter: float = 0.2
     """The largest share by which a checkpoint begins earlier."""
     piece_bytes: int = 256 << 10
-    """A checkpoint gives the disk so much at a time. A frame's sync may have to wait for that."""
+    """A checkpoint gives the disk so much at a time, and up to eight times as much at high rates.
+    A frame's sync may have to wait for that."""
 
 
 class Ring:

@@ -33,8 +33,12 @@ MAX_LAG, HURRY_LAG = 0.25, 0.05
 early. With `SPREAD`, the rest begins while an eighth of the space that was free is left."""
 PIECES_PER_FILE = 1 / 8
 """The cost of syncing a file apart from its bytes, in pieces: two small writes and a flush."""
+PIECE_INTERVAL_S = 0.07
+"""At high rates pieces grow, so that they do not follow each other more closely. Otherwise most syncs of the journal
+would meet one: with pieces of 256 kB at 10 MB/s, the median latency nearly doubled."""
 MAX_PIECES_AT_ONCE, MAX_FILES_AT_ONCE = 8, 16
-"""The limits of a job that catches up. More files would be synced by one call for the whole file system."""
+"""The limits of one job, in the smallest pieces and in files. More files would be synced by one call for the whole file
+system."""
 
 
 class CancellableCall(Protocol):
@@ -100,6 +104,7 @@ class Pieces:
         self._piece_bytes = piece_bytes
         self._file_cost = max(1, int(piece_bytes * PIECES_PER_FILE))
         self._bytes_left = journaled_bytes
+        self._journaled_bytes = journaled_bytes
         self._total_cost = self._cost_left()
 
     def __bool__(self) -> bool:
@@ -113,10 +118,11 @@ class Pieces:
         """The share of the work that was taken."""
         return 1 - self._cost_left() / self._total_cost
 
-    def take(self, due: float) -> Piece:
-        """Take one piece, or as much more as is needed to reach the share `due` of the work."""
+    def take(self, due: float, min_share: float) -> Piece:
+        """Take a piece with at least `min_share` of the bytes, or as much as reaches the share `due` of the work."""
         behind = int((due - self.progress) * self._total_cost)
-        budget = min(max(behind, self._piece_bytes), MAX_PIECES_AT_ONCE * self._piece_bytes)
+        wanted = max(behind, self._piece_bytes, int(min_share * self._journaled_bytes))
+        budget = min(wanted, MAX_PIECES_AT_ONCE * self._piece_bytes)
         piece = Piece()
         while self._groups and budget > 0 and len(piece.paths) < MAX_FILES_AT_ONCE:
             group = self._groups[0]
@@ -206,7 +212,7 @@ class SpreadSync:
             list_paths = pieces.take_rest()
             return self._submit(lambda: disk.sync_files(list_paths()), self._piece_done)
         due_by_time = (self._timers.seconds() - self._began) / self._spread_s
-        piece = pieces.take(max(due_by_time, self._space_taken() / SPREAD))
+        piece = pieces.take(max(due_by_time, self._space_taken() / SPREAD), PIECE_INTERVAL_S / self._spread_s)
         self._submit(lambda: piece.run(disk), self._piece_done)
 
     def _piece_done(self, error: BaseException | None) -> None:

@@ -7,6 +7,7 @@ from itertools import pairwise
 
 from twisted.internet.task import Clock
 
+from nebula.storage import spread_sync
 from nebula.storage.journal import JournalSettings
 from nebula.storage.journal_format import BLOCK_BYTES
 from nebula.storage.spread_sync import SPREAD
@@ -50,6 +51,9 @@ class FlushRecordingDisk(StoppableDisk):
 
 
 class SpreadTests(JournalTestCase):
+    def setUp(self):
+        self.patch(spread_sync, "PIECE_INTERVAL_S", 0)
+
     def begin(self, groups, settings=SETTINGS, **changes):
         self.clock = Clock()
         self.disk = FlushRecordingDisk(self.clock)
@@ -87,6 +91,14 @@ class SpreadTests(JournalTestCase):
         """If this failed, the segment of a busy partition would be flushed at once."""
         self.begin(20)
         self.assert_spread([1 if turn % 5 else 1 + turn // 5 % 20 for turn in range(2 * BLOCKS)])
+
+    def test_pieces_grow_with_the_rate(self):
+        """If this failed, most syncs of a busy node's journal would wait for a piece."""
+        self.patch(spread_sync, "PIECE_INTERVAL_S", 4 * STEP_S)
+        self.begin(1)
+        self.load([1] * BLOCKS)
+        self.assertGreater(self.disk.flushes[0][1], 4 * RECORD)
+        self.assertLessEqual(max(size for _at, size in self.disk.flushes), spread_sync.MAX_PIECES_AT_ONCE * PIECE)
 
     def test_a_load_that_rises(self):
         """If this failed, the ring would fill during a slow checkpoint, and every turn would sync its segments."""
