@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from contextlib import closing, contextmanager
+
+from confluent_kafka import Consumer
+
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import choose_catalog
@@ -10,6 +14,7 @@ from nebula.client import NebulaClient
 from nebula.client.core.commits import CommittedOffset
 from nebula.errors import ClientError
 from nebula.model import TopicPartition
+from nebula.testing.processes import eventually
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, interrupted, put_back, records
 from tests.cli.running import nebula
 
@@ -31,6 +36,48 @@ class BackupTests(BackupCase):
         )
         put_back(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
+
+    def test_consumers_that_start_during_a_restore(self):
+        """If this failed, they would process the records before their groups' positions again."""
+        self.client.create_topic("orders", 1, 1)
+        self.client.publish_many("orders", [(None, str(number)) for number in range(10)])
+        for group in ("python", "librdkafka"):
+            self.client.reset_group(group, "orders", 7)
+        ClusterAccess(self.client).begin_share("queue", {TopicPartition("orders", 0): 7})
+        back_up(self.client, self.place)
+        restore = ("backup", "restore", self.place.path, "-b", self.new.bootstrap)
+        self.assertEqual(nebula(*restore, "--keep-closed").code, 0)
+
+        @contextmanager
+        def consumers():
+            """Yield a function that returns the offsets which each consumer gets within a moment."""
+            settings = {"bootstrap.servers": self.new.bootstrap, "group.id": "librdkafka", "log_level": 0}
+            with (
+                NebulaClient(self.new.bootstrap, timeout=2) as client,
+                client.consume("orders", group="python") as records,
+                client.consume("orders", group="queue", protocol="share") as jobs,
+                closing(Consumer(settings | {"auto.offset.reset": "earliest"})) as other,
+            ):
+                other.subscribe(["orders"])
+                yield lambda: [
+                    *([each.offset for each in reader.poll(timeout=0.3)] for reader in (records, jobs)),
+                    [each.offset() for each in other.consume(10, 0.3)],
+                ]
+
+        with consumers() as poll:
+            self.assertEqual([poll() for _ in range(8)], [[[], [], []]] * 8)
+            self.assertIn("have members: librdkafka, python, queue.", nebula(*restore).err)
+        self.assertEqual(nebula(*restore).code, 0)
+        seen = [[], [], []]
+
+        def has_all():
+            for offsets, more in zip(seen, poll(), strict=True):
+                offsets += more
+            return all(9 in offsets for offsets in seen)
+
+        with consumers() as poll:
+            eventually("each consumer has the last record", has_all)
+        self.assertEqual(seen, [[7, 8, 9]] * 3)
 
     def test_a_topic_that_someone_else_has_created(self):
         """If this failed, such a topic would pass for restored beside a closed one:
