@@ -285,6 +285,8 @@ class BackupTests(MachineCase):
         self.machine.create_backup()
         (site := self.new_site()).run("backup", "restore", self.place, "--keep-closed")
         with mock.patch.object(ClusterAccess, "all_groups", side_effect=TimedOut("no response")):
+            self.assertEqual(site.run("backup", "restore", self.place).code, 3)  # the groups may have members
+        with mock.patch.object(ClusterAccess, "all_groups", side_effect=[[], [], TimedOut("no response")]):
             ran = site.run("backup", "restore", self.place)
         self.assertEqual((ran.code, ran.err.count("not verified")), (0, 1), ran)
         self.assertIn("not verified: whether this cluster has groups", ran.err)
@@ -323,7 +325,7 @@ class TargetTests(MachineCase):
         """If this failed, a restore would delete records of a topic that is not in the backup."""
         self.machine.restore_with_defaults({"log.retention.ms": "86400000"}, {}, True, True)
         ran = self.machine.first_run
-        self.assertEqual((ran.code, "alter TOPIC -c retention.ms=604800000`" in ran.err), (1, True), ran)
+        self.assertEqual((ran.code, "alter TOPIC -c retention.ms=604800000 -b " in ran.err), (1, True), ran)
         self.machine.restore_with_defaults({"log.retention.ms": "-1"}, {}, True, True)
         self.assertEqual(self.machine.first_run.code, 0)
 
