@@ -36,6 +36,7 @@ FOREIGN = re.compile(
     r"|(auto\.commit|max\.poll)\.interval\.ms|(delivery|request)\.timeout\.ms|fetch\.max\.wait\.ms"
     r"|max\.partition\.fetch\.bytes|partition\.assignment\.strategy|replica\.selector\.class"
     r"|exactly\.once\.source\.support|exactly_once_v2|shop\.public\.orders|wal_level"  # Connect, Streams and Debezium
+    r"|airflow_local_settings"  # Airflow
     r"|check_durable|id_1|read_csv"  # a function of the tests, a column and a function of DuckDB
 )
 """Names that belong to other programs."""
