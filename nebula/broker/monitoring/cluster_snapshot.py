@@ -25,7 +25,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.model import GroupID, NodeName, Offset
 
-UNITS = 6
+UNITS = 18
 """Work of judging one partition, in microseconds."""
 
 

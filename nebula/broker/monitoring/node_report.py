@@ -27,7 +27,9 @@ PARTS_S = 2.0
 """Seconds for the parts of a long account.
 If each part began with a new look, a busy node would never come to the last."""
 ROWS = 1000
-"""Rows in one part. More would hold up both nodes for too long."""
+"""Rows in the first part for a new reader, who waits for it."""
+UPDATED_ROWS = 200
+"""Rows in each later part. Its reader needs about two milliseconds for them."""
 UNITS = 25
 """Work of one replica's row, in microseconds."""
 SLEEPERS = 32
@@ -96,14 +98,15 @@ class NodeReporter:
     async def account(self, life: str, replicas: int, groups: int, event: int, beat: int) -> NodeReport:
         """The news since these serial numbers of `life`."""
         left = self._replica_sheet.serial - replicas + self._group_sheet.serial - groups
-        in_progress = life == self.life and left > ROWS
+        limit = min(ROWS, UPDATED_ROWS) if life == self.life else ROWS
+        in_progress = life == self.life and left > limit
         if self._reactor.seconds() - self._gathered >= (PARTS_S if in_progress else FRESH_S):
             await self._gather()
         if life != self.life:
             replicas = groups = 0
         recent = self._events.recent
         event = event if recent and event <= recent[-1]["id"] else 0  # else it is of another life
-        replica_part, group_part = self._replica_sheet.since(replicas, ROWS), self._group_sheet.since(groups, ROWS)
+        replica_part, group_part = self._replica_sheet.since(replicas, limit), self._group_sheet.since(groups, limit)
         return {
             "life": self.life,
             "about": None if life == self.life else self._about,

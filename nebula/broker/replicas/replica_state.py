@@ -118,6 +118,11 @@ class ReplicaState:
         if self._raft.lead is not None:
             self.refresh()
 
+    @property
+    def is_quarantined_for_corruption(self) -> bool:
+        """Whether the log has lost records to corruption. That needs no refresh: such a replica is not attached."""
+        return self._log.quarantine is not None and not self._log.returned
+
     def is_save_due(self, at_least: int) -> bool:
         """Whether `at_least` bytes came since the log's last checkpoint, and as many as the producers' state has.
         This needs no refresh, for rounds over all replicas, and lags by at most a few seconds."""

@@ -531,7 +531,7 @@ class Replicas(ReplicaListener):
         for group, damage in self._closed.items():
             yield damage._replace(state="repairing") if self._repairs is not None and group in self._repairs else damage
         for replica in self.groups.values():
-            if replica.log.quarantine is not None and not replica.log.returned:
+            if replica.is_quarantined_for_corruption:
                 yield Damage(replica.name, "quarantined", quarantine_cause(replica.log))
             elif replica.corruption.unrepairable:
                 yield Damage(replica.name, "only copy", replica.corruption.unrepairable)

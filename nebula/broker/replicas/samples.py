@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import groupby
-from operator import itemgetter
 
 from nebula.broker.process.counters import Sample
+from nebula.broker.replicas.appends import Traffic
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import Term, Voter
@@ -33,9 +32,12 @@ class ReplicaSamples(ReplicaListener):
 
     def samples(self) -> Iterator[Sample]:
         yield "nebula_log_damaged", (), self._replicas.count_corrupt()
-        yield from self._traffic()
+        traffic: dict[str, tuple[Traffic, Traffic]] = defaultdict(lambda: (Traffic(), Traffic()))
         for _group, replica in sorted(self._replicas.groups.items()):
             name = replica.name
+            if replica.tp is not None:  # added here, because the collector rests only between two samples
+                for total, own in zip(traffic[replica.tp.topic], (replica.produced, replica.fetched), strict=True):
+                    total.add(own.records, own.bytes, own.requests)
             yield "nebula_raft_term", (name,), replica.term
             yield "nebula_raft_role", (name,), ROLES.index(replica.members.role)
             yield "nebula_raft_commit_offset", (name,), replica.commit.offset
@@ -46,16 +48,8 @@ class ReplicaSamples(ReplicaListener):
                 lags[voter.node] = min(lag, lags.get(voter.node, lag))
             for node, lag in lags.items():
                 yield "nebula_raft_match_lag", (name, node), lag
-
-    def _traffic(self) -> Iterator[Sample]:
-        by_name = dict(self._replicas.by_name)
-        for topic, partitions in groupby(sorted(by_name), key=itemgetter(0)):
-            row = [0] * 6
-            for replica in map(by_name.__getitem__, partitions):
-                for at, traffic in ((0, replica.produced), (3, replica.fetched)):
-                    row[at] += traffic.requests
-                    row[at + 1] += traffic.records
-                    row[at + 2] += traffic.bytes
-            for at, way in ((0, "produce"), (3, "fetch")):
-                for number, what in enumerate(("requests", "records", "bytes")):
-                    yield f"nebula_{way}_{what}", (topic,), row[at + number]
+        for topic, totals in sorted(traffic.items()):
+            for way, total in zip(("produce", "fetch"), totals, strict=True):
+                yield f"nebula_{way}_requests", (topic,), total.requests
+                yield f"nebula_{way}_records", (topic,), total.records
+                yield f"nebula_{way}_bytes", (topic,), total.bytes
