@@ -30,6 +30,7 @@ from nebula.records.schedules import (
     Timing,
     due_times,
     target_of,
+    timing_of,
 )
 
 CONFIGS = {
@@ -48,7 +49,7 @@ ONE_PARTITION = (
 )
 RULE_HEADER_NAME = re.compile("|".join(map(re.escape, sorted(RULE_HEADERS))).encode())
 """Finds the few batches whose records must be decoded whole."""
-MAX_BATCH_RULES = 500
+MAX_BATCH_RULES = 250
 """The recurring schedules in one batch, which are validated in one reactor turn.
 The Python client and Java's producer split a batch that is too large."""
 AdmitSchedules = Callable[[Sequence[bytes]], Iterable[tuple[int, str]]]
@@ -95,7 +96,8 @@ def invalid_schedules(
     plain = memoryview(decompress_batch(batch, header))
     records = _records_with_rules(plain, header)
     numbers, ids, is_valid = list[int](), list[bytes](), True
-    for number, (offset, key, timing) in enumerate(due_times(plain, read_header(plain))):
+    decoded = ((each.offset, each.key or b"", timing_of(each)) for each in records)
+    for number, (offset, key, timing) in enumerate(decoded if records else due_times(plain, read_header(plain))):
         if offset != header.base_offset + number:
             reason = "the record's offset delta is not its position in the batch"
         elif records and (reason := _rule_refusal(records[number], level)):

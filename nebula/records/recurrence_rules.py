@@ -38,6 +38,7 @@ NICKNAMES = {
 ZONE_NAME = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 """Excludes files such as `localtime`, which differ between nodes."""
 CACHED = 1024
+YEAR_S = 365 * 86_400
 
 
 class InvalidRule(InvalidBatch):
@@ -68,11 +69,11 @@ class RecurrenceRule(NamedTuple):
     def validate(self, from_ms: int) -> None:
         """Raise what `first_ms` would, in a fraction of its time.
         Rules share few values of each field, so the results for these are usually cached."""
-        fields, day_s = self.cron.split(), from_ms // 86_400_000 * 86_400
+        fields, near_s = self.cron.split(), from_ms // 1000 // YEAR_S * YEAR_S
         if len(fields) == 5:
             parts = f"{fields[0]} * * * *", f"* {fields[1]} * * *", " ".join(["* *", *fields[2:]])
             with suppress(InvalidRule):
-                if _time_zone(self.zone) and all(_cron_after(part, "UTC", day_s) != NEVER_MS for part in parts):
+                if _time_zone(self.zone) and all(_cron_after(part, "UTC", near_s) != NEVER_MS for part in parts):
                     return
         self.first_ms(from_ms)
 

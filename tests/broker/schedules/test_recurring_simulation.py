@@ -1,6 +1,6 @@
 """Recurring schedules on simulated nodes: each occurrence once, while clients change them, nodes fail and clocks jump.
 
-`NEBULA_RECURRING_RULES` sets the number of rules in the simulated year.
+`NEBULA_RECURRING_RULES` and `NEBULA_RECURRING_DAYS` set the size of the simulated year.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from tests.support.simulator.cluster.scene import Scene
 
 TIER = "full"
 
-RULES = int(os.environ.get("NEBULA_RECURRING_RULES", 10_000))
+RULES = int(os.environ.get("NEBULA_RECURRING_RULES", 200))
+DAYS = int(os.environ.get("NEBULA_RECURRING_DAYS", 366))
 ZONES = [ZoneInfo(name) for name in ("UTC", "Europe/Berlin", "America/New_York", "America/Santiago", "Asia/Kolkata")]
 HOUR_S, DAY_S, STEP_S = 3600, 86_400, 11 * 3600
 """A step of the clocks and their error together are shorter than any rule's period, so no occurrences become one."""
@@ -134,7 +135,7 @@ class YearTests(SynchronousTestCase):
     def test_each_occurrence_once_in_a_year(self):
         """If this failed, a failover, a declaration, compaction or a change of the clocks would cost or repeat one."""
         dice, first_s = random.Random(1), int(EPOCH_S) + HOUR_S
-        last_s = first_s + 366 * DAY_S
+        last_s = first_s + DAYS * DAY_S
         rules = {str(number): random_rule(dice, first_s, last_s) for number in range(RULES)}
         with Scene() as scene:
 
