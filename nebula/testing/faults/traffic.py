@@ -148,6 +148,8 @@ class RunTraffic:
                 for each in row["acquired_records"]
                 if each["delivery_count"] > 1
             ]
+            uncounted = (each["offset"] for each in row.get("uncounted", ()))  # a lost lock uses none of their attempts
+            again += [(at, at) for at in uncounted if not any(first <= at <= last for first, last in again)]
         else:
             headers = [header for _at, header in walk(b"".join(row["records"]))]
             first = max(headers[0].base_offset, self._fetch_offsets.get((request.caller.connection, partition), 0))
