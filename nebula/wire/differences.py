@@ -89,6 +89,8 @@ DIFFERENCES = (
         Row("Records are deleted by age and size.",
             "[Records that an active group has not consumed](retention.md) are also kept.",
             "A slow consumer loses nothing."),
+        Row("The offsets of every idle group expire.", "Those of `TOPIC-resent` in TOPIC do not.",
+            "Dead letters are not resent twice."),
     )),
     Difference("security", "Security", f"SaslHandshake {_TOKENS}", (
         Row("TLS and authentication are off until configured.",
