@@ -27,7 +27,7 @@ from nebula.platforms import own_resident_bytes
 def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
     """The facts that are constant while the process runs. `addresses` are those for clients."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
-    given = {name: _text(getattr(settings, name)) for name in settings.given - shadowed}
+    given = {name: _shown(settings, name) for name in settings.given - shadowed}
     shared = (each.name for each in SETTABLE if each.name not in PERSONAL)
     return {
         "version": __version__,
@@ -40,7 +40,7 @@ def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str 
         "client_addresses": addresses,
         "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
         "all": {
-            DEPRECATED_NAMES.get(name, name): _text(getattr(settings, name)) for name in shared
+            DEPRECATED_NAMES.get(name, name): _shown(settings, name) for name in shared
         },  # the names that all releases use
     }
 
@@ -58,6 +58,11 @@ PERSONAL = {
     "data_dir",
 }
 """Settings that are meant to differ between nodes."""
+
+
+def _shown(settings: NodeSettings, name: str) -> str:
+    """The text of a setting. A join token is hidden, because it lets its holder obtain the cluster secret."""
+    return "(hidden)" if name == "join" and settings.join else _text(getattr(settings, name))
 
 
 def _text(value: object) -> str:

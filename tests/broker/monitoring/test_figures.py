@@ -49,6 +49,12 @@ class FigureTests(SynchronousTestCase):
         facts = constant_facts(load_settings({"node": "n1", **given}, {}), [])
         self.assertEqual((facts["settings"], facts["all"].keys() & given), (given, {"lanes"}))
 
+    def test_a_join_token_is_hidden(self):
+        """If this failed, every user of the console could join a node to the cluster."""
+        facts = constant_facts(load_settings({"node": "n1", "peers": "n2:c:3", "join": "a-token"}, {}), [])
+        self.assertNotIn("a-token", repr(facts))
+        self.assertIn("join", facts["settings"])
+
     def test_samples_and_listeners_are_bounded(self):
         """If this failed, clients could make a scrape arbitrarily long, or a closed stream would still get events."""
         observer, events = Observer("n1", None, None, lambda: [lambda: [("a", (), 1)] * (MAX_ROWS + 1)]), []

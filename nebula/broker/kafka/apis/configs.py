@@ -104,7 +104,7 @@ NAMES = {
     "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
 }
 """Kafka's names for settings. The others are listed as ``nebula.`` plus their own name."""
-SECRET = ("password", "secret", "token")
+SECRET = ("password", "secret", "token", "join")
 """A setting with one of these in its name is shown without its value."""
 ADDRESS_SETTINGS = ("host", "port", "listen_clients")
 

@@ -93,7 +93,7 @@ class ConfigChangeTests(ApiTestCase):
     def test_secret_settings_have_no_value(self):
         """If this failed, DescribeConfigs would reveal a node's secrets."""
         response = self.ask("DescribeConfigs", resources=[resource({}, BROKERS, "1")], include_synonyms=True)
-        for word in ("secret", "password"):
+        for word in ("secret", "password", "nebula.join"):
             rows = [row for row in response["results"][0]["configs"] if word in row["name"]]
             self.assertEqual(({*values(rows, "value")}, {*values(rows, "is_sensitive")}), ({None}, {True}))
 
