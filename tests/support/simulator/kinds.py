@@ -26,6 +26,7 @@ from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
+from tests.support.simulator.cluster.under_load import BulkLoadWorld, ThinLinkWorld, UnequalWorld
 from tests.support.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.support.simulator.partition.compaction import CompactedWorld
 from tests.support.simulator.partition.damage import DamagedWorld
@@ -103,3 +104,10 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "a forgotten vote": ForgottenVote,
     "figure eight": FigureEight,
 }
+"""The kinds that must pass with every seed."""
+KNOWN_FAILURES: dict[str, Callable[[int], Any]] = {
+    "unequal nodes": UnequalWorld,
+    "catch-up over a thin link": ThinLinkWorld,
+    "bulk load": BulkLoadWorld,
+}
+"""Kinds that show a fault which is not fixed. They run only by name."""

@@ -13,6 +13,7 @@ Rules, each as strict as some real file system is:
 from __future__ import annotations
 
 import errno
+import math
 import os
 import random
 from collections.abc import Callable, Sequence
@@ -106,6 +107,9 @@ class SimulatedFiles:
         """How long a sync takes, about."""
         self.latency_s = 0.0
         """How much longer every sync takes, as on network storage."""
+        self.bytes_per_s = math.inf
+        """The disk's throughput: a sync waits for all bytes that were written since the previous one."""
+        self._unsynced_bytes = 0
         self.hung_for_s: Callable[[], float] = lambda: 0.0
         """How much longer a sync takes that begins now."""
         self.fuse = 0
@@ -352,6 +356,7 @@ class SimulatedFiles:
             if not data:
                 raise _error(errno.ENOSPC)
         inode.write(data, offset)
+        self._unsynced_bytes += len(data)
         return len(data)
 
     def ftruncate(self, fd: int, length: int) -> None:
@@ -387,7 +392,8 @@ class SimulatedFiles:
 
     def _sync(self, files: list[Opened]) -> None:
         self._change()
-        self._spend(self._rng.expovariate(1 / self.sync_s) + self.latency_s + self.hung_for_s())
+        writing_s, self._unsynced_bytes = self._unsynced_bytes / self.bytes_per_s, 0
+        self._spend(self._rng.expovariate(1 / self.sync_s) + self.latency_s + writing_s + self.hung_for_s())
         if self.failing:
             self._fail(files)
             raise _error(errno.EIO)

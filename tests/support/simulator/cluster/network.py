@@ -3,13 +3,18 @@
 What was written before a cut arrives after it, as TCP repeats it. A connection ends if its bytes were on their way for
 PATIENCE_S. A process that dies is missed at once, because its system closes the connections. A machine without power is
 missed when nothing comes back.
+
+Between most addresses, any number of bytes arrives at once. `SimulatedNetwork.set_link` gives a path a fixed delay and
+a bandwidth, which its connections share in turns.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from twisted.internet import error
@@ -32,6 +37,25 @@ WINDOW = 256 << 10
 MTU = 1400
 CLOSED = b""
 """Travels as the last bytes: the other side has closed."""
+TURN_S = 0.02
+"""For how long one connection may occupy a link before the next has its turn."""
+
+
+@dataclass
+class Link:
+    """One direction of the path between two addresses."""
+
+    delay_s: float
+    bytes_per_s: float
+    busy_until: float = 0.0
+    sent_bytes: int = 0
+    """The bytes of all connections that have crossed the link."""
+
+    def occupy(self, nbytes: int, now: float) -> float:
+        """Queue bytes behind those of other connections. Return the seconds until they have crossed."""
+        self.busy_until = max(self.busy_until, now) + nbytes / self.bytes_per_s
+        self.sent_bytes += nbytes
+        return self.busy_until - now
 
 
 class SimulatedNetwork:
@@ -54,6 +78,8 @@ class SimulatedNetwork:
         One such write blocks its connection."""
         self.extra_delay: dict[str, float] = {}
         """Seconds that are added to the bytes from and to an address."""
+        self.links: dict[tuple[str, str], Link] = {}
+        """(from, to): the paths that have a distance or a bandwidth. These are no faults, so `repair` keeps them."""
         self.late_senders: dict[str, float] = {}
         """For a client's address, the probability that a request arrives late,
         after the client has seen its connection fail."""
@@ -62,6 +88,11 @@ class SimulatedNetwork:
         self.udp: dict[tuple[str, int], Datagrams] = {}
         self.ends: dict[Process, dict[End, None]] = {}
         self.machines: dict[str, Machine] = {}
+
+    def set_link(self, one: str, other: str, rtt_s: float = 0.0, bytes_per_s: float = math.inf) -> None:
+        """Give the path between two addresses a round-trip time, and a bandwidth in each direction."""
+        for path in (one, other), (other, one):
+            self.links[path] = Link(rtt_s / 2, bytes_per_s)
 
     def passes(self, sender: str, to: str) -> bool:
         return (sender, to) not in self.cuts
@@ -170,6 +201,8 @@ class End:
         self._sent: deque[tuple[float, bytes]] = deque()
         """What has not arrived yet, and since when it is on its way."""
         self._moving = False
+        self._crossing: int | None = None
+        """The first bytes of `_sent`, for which a `Link` is occupied."""
         self._unread: deque[bytes] = deque()
         self._reading = True
         self._producer: Any = None
@@ -187,8 +220,9 @@ class End:
             self.network.clock.later(self.network.travel(self.here[0], self.other.here[0]), self._arrive)
 
     def _arrive(self) -> None:
-        """All that was sent until now is there, or is tried again."""
+        """Deliver what has crossed the network, or try again."""
         network, there = self.network, self.other
+        crossed, self._crossing = self._crossing, None
         if there.dead and there.process.alive and not there.gave_up:  # it was aborted there
             self._sent.clear()
             self._moving = False
@@ -201,11 +235,35 @@ class End:
             else:
                 network.clock.later(AGAIN_S, self._arrive)
             return
-        arrived = [data for _at, data in self._sent]
-        self._sent.clear()
-        self._moving = False
-        there.process.later(0.0, lambda: there.take(arrived))
+        link = network.links.get((self.here[0], there.here[0]))
+        if link is None or crossed is not None:
+            arrived = self._take_sent(math.inf if link is None or crossed is None else crossed)
+            there.process.later(0.0, lambda: there.take(arrived))
+        self._moving = bool(self._sent)
+        if link is not None and self._sent:
+            self._cross(link)
         self._look()
+
+    def _take_sent(self, nbytes: float) -> list[bytes]:
+        taken = []
+        while self._sent and (nbytes > 0 or self._sent[0][1] == CLOSED):
+            at, data = self._sent.popleft()
+            if len(data) > nbytes:
+                data, rest = data[: int(nbytes)], data[int(nbytes) :]
+                self._sent.appendleft((at, rest))
+            taken.append(data)
+            nbytes -= len(data)
+        return taken
+
+    def _cross(self, link: Link) -> None:
+        """Wait until the first bytes have travelled the link's distance, and then take a turn at its bandwidth."""
+        clock = self.network.clock
+        due = max(clock.now, self._sent[0][0] + link.delay_s)
+        if due > clock.now + 1e-9:
+            return clock.later(due - clock.now, self._arrive)
+        waiting = sum(len(data) for at, data in self._sent if at + link.delay_s <= due)
+        self._crossing = int(min(waiting, max(MTU, link.bytes_per_s * TURN_S)))
+        clock.later(link.occupy(self._crossing, clock.now), self._arrive)
 
     def _passes(self) -> bool:
         network, path = self.network, (self.here[0], self.other.here[0])
@@ -272,8 +330,10 @@ class End:
         full = self._pending() > WINDOW
         if full != self._held:
             self._held = full
-            producer = self._producer
-            self.process.later(0.0, producer.pauseProducing if full else producer.resumeProducing)
+            if full:
+                self._producer.pauseProducing()  # within the write, as Twisted does
+            else:
+                self.process.later(0.0, self._producer.resumeProducing)
 
     def lose(self, why: Exception) -> None:
         """The connection is over on this side."""
@@ -325,7 +385,7 @@ class End:
         self._producer, self._held = producer, False
 
     def unregisterProducer(self) -> None:
-        self._producer = None
+        self._producer, self._held = None, False
 
     def pauseProducing(self) -> None:
         self._reading = False

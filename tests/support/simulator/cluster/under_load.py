@@ -1,0 +1,203 @@
+"""Worlds that check progress while the load continues, on links with a bandwidth and on unequal nodes.
+
+The other worlds stop their users before they wait for the cluster to settle, so they cannot see work that ends only
+when the traffic does. Nothing is broken here. So in each of these worlds, no node may fail a fitness check, and the
+steady writer never waits longer than the world allows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import combinations
+
+from twisted.internet.defer import gatherResults
+
+from nebula.model import TopicPartition
+from nebula.testing.storm.topics import OperatedTopic
+from tests.support.simulator.cluster.member import NEVER, Member
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.cluster.settled import unsettled
+from tests.support.simulator.cluster.users import User
+
+BULK = "bulk"
+CHECK_EVERY_S = 0.1
+RECORD_BYTES = 50_000
+"""The size of a record of a bulk load."""
+UNEQUAL_STEP_S = 10.0
+"""The time for a reassignment, or for the return of a leader: `leader_return`, `BACK_FOR_S` and a few ticks."""
+MAX_SENT_PER_STORED = 1.1
+MIN_UTILIZATION = 0.85
+"""The share of the bottleneck's rate that a bulk load must reach."""
+
+
+class LoadedScene(Scene):
+    """A scene whose writer publishes at fixed intervals until the scene ends. A subclass implements `play`."""
+
+    max_wait_s = 1.0
+    """The longest time for which the steady writer may get no acknowledgement."""
+
+    def __init__(self, seed: int, size: int = 3) -> None:
+        super().__init__(seed, size)
+        self._acknowledged = 0, 0.0
+        """The number of acknowledgements, and when it was first seen."""
+
+    def run(self) -> str:
+        """Run the seed, and return the hash of its trace. :raises SimulationFailed: something did not hold."""
+        with self:
+            self.play()
+        return self.trace.hexdigest()
+
+    def play(self) -> None:
+        raise NotImplementedError
+
+    def create_bulk_topic(self, partitions: int) -> None:
+        """Create the topic of `BulkWriter`, with n1 as its leader. The judge does not read it."""
+        self.do(self.admin.create_topic(BULK, partitions, 3))
+        self.do(self.admin.move_replicas({TopicPartition(BULK, each): [1, 2, 3] for each in range(partitions)}))
+        self.wait("n1 leads", lambda: not unsettled(self) and self._leads_all("n1"), every=100)
+
+    def _leads_all(self, name: str) -> bool:
+        replicas = self.members[name].node.replicas.by_name
+        return all(each.serving for tp, each in replicas.items() if tp.topic in (BULK, "orders"))
+
+    def begin_load(self, topic: OperatedTopic, interval_s: float) -> None:
+        async def write() -> None:
+            while self.clock.now < self.end:
+                self.writer.publish(topic)
+                await self.writer.pause(interval_s)
+
+        self.writer.begin(write())
+        self._acknowledged = self.acks, self.clock.now
+
+    def wait_under_load(self, what: str, reached: Callable[[], object], seconds: float) -> None:
+        """Like `wait`, and check meanwhile that the steady writer makes progress and that all nodes are fit."""
+        deadline = self.clock.now + seconds
+        while not reached():
+            if self.clock.now > deadline:
+                self.fail(f"not in {seconds:.0f} s while the load continues: {what}")
+            self._check_progress()
+            self.run_for(CHECK_EVERY_S)
+        self.note(what)
+
+    def _check_progress(self) -> None:
+        if self.acks > self._acknowledged[0]:
+            self._acknowledged = self.acks, self.clock.now
+        elif self.clock.now > self._acknowledged[1] + self.max_wait_s:
+            self.fail(f"the steady writer has had no acknowledgement for {self.max_wait_s:g} s")
+        for member in self.members.values():
+            if member.node is not None and (findings := member.node.fitness.findings()):
+                self.fail(f"a false alarm: {findings[0]}")
+
+    def require(self, holds: bool, text: str) -> None:
+        if not holds:
+            self.fail(text)
+            self.run_for(CHECK_EVERY_S)
+
+    def stop(self, member: Member) -> None:
+        member.away_s = NEVER
+        member.kill()
+
+
+class BulkWriter(User):
+    """Publishes large records as fast as its client accepts them."""
+
+    async def write(self, partitions: int, records: int) -> None:
+        value = bytes(RECORD_BYTES)
+        await gatherResults(
+            [self.client.publish(BULK, None, value, partition=number % partitions) for number in range(records)],
+            consumeErrors=True,
+        )
+
+
+class UnequalWorld(LoadedScene):
+    """One node is farther away than the others, or has a slower disk. It becomes a voter and a partition's leader, and
+    gets that leadership back after a restart."""
+
+    max_wait_s = 3.0
+    """Enough for the election after the leader is killed."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, size=4)
+
+    def play(self) -> None:
+        topic = self.create("orders", on=("n1", "n2", "n3"))
+        slow = self.members["n4"]
+        lag_s = self.rng.choice([0.03, 0.06, 0.2])
+        if self.seed % 2:
+            slow.machine.files.latency_s = lag_s / 2
+        else:
+            for name in "n1", "n2", "n3":
+                self.network.set_link(self.members[name].machine.address, slow.machine.address, rtt_s=lag_s)
+        self.note(f"n4 has {'a slower disk' if self.seed % 2 else 'a longer distance'}, and lags by {lag_s} s")
+        self.begin_load(topic, interval_s=0.015)
+
+        def has_arrived() -> bool:
+            return self.leads(topic, voters=3) == "n4" and not self.moves(topic)
+
+        self.move(topic, "n4", "n2", "n3")
+        self.wait_under_load("the partition has moved to n4", has_arrived, UNEQUAL_STEP_S)
+        self.stop(slow)
+        self.wait_under_load("another node leads", lambda: self.leads(topic), UNEQUAL_STEP_S)
+        slow.start()
+        self.wait_under_load("n4 leads again", has_arrived, UNEQUAL_STEP_S)
+
+
+class ThinLinkWorld(LoadedScene):
+    """A node catches up over healthy links whose queues hold many seconds. Each byte crosses them once."""
+
+    def play(self) -> None:
+        partitions, bytes_per_s = self.rng.choice([2, 6]), self.rng.choice([200_000, 400_000])
+        records = 16 * bytes_per_s // RECORD_BYTES
+        topic = self.create("orders", on=("n1", "n2", "n3"))
+        self.create_bulk_topic(partitions)
+        behind = self.members["n3"]
+        self.stop(behind)
+        self.do(BulkWriter(self, "bulk").write(partitions, records))
+        for name in "n1", "n2":
+            self.network.set_link(self.members[name].machine.address, behind.machine.address, 0.02, bytes_per_s)
+        self.begin_load(topic, interval_s=0.3)
+        behind.start()
+
+        def has_caught_up() -> bool:
+            ends = [each.end.offset for tp, each in behind.node.replicas.by_name.items() if tp.topic == BULK]
+            return sum(ends) == sum(self.leader(BULK, each).end.offset for each in range(partitions))
+
+        stored = records * RECORD_BYTES
+        self.wait_under_load("n3 has caught up", has_caught_up, 5 + stored / bytes_per_s / MIN_UTILIZATION)
+        done_at = self.clock.now
+        self.wait_under_load("the queues are empty", lambda: self.clock.now > done_at + 3, 5)
+        sent = sum(link.sent_bytes for (_, to), link in self.network.links.items() if to == behind.machine.address)
+        self.require(sent < MAX_SENT_PER_STORED * stored, f"{sent:,} bytes were sent for {stored:,} that are stored")
+
+
+class BulkLoadWorld(LoadedScene):
+    """Producers send faster than the links between the nodes replicate, or than the disks write. Only they slow down,
+    and no leadership moves."""
+
+    producers, partitions, bytes_per_s, seconds = 3, 6, 500_000, 10
+
+    def play(self) -> None:
+        topic = self.create("orders", on=("n1", "n2", "n3"))
+        self.create_bulk_topic(self.partitions)
+        machines = [member.machine for member in self.members.values()]
+        if self.seed % 2:
+            for machine in machines:
+                machine.files.bytes_per_s = self.bytes_per_s
+        else:
+            for one, other in combinations(machines, 2):
+                self.network.set_link(one.address, other.address, 0.002, self.bytes_per_s)
+        self.note(f"the bottleneck is the {'disks' if self.seed % 2 else 'links'}")
+        self.begin_load(topic, interval_s=0.1)
+        terms = self._terms()
+        records = self.seconds * self.bytes_per_s // RECORD_BYTES // self.producers
+        writers = [BulkWriter(self, f"bulk{number}") for number in range(self.producers)]
+        for writer in writers:
+            writer.begin(writer.write(self.partitions, records))
+        limit_s = self.seconds / MIN_UTILIZATION
+        self.wait_under_load("the bulk load has ended", lambda: not any(each.works for each in writers), limit_s)
+        self.require(self._terms() == terms, "the bulk load has caused an election")
+
+    def _terms(self) -> dict[str, int]:
+        node = self.members["n1"].node
+        assert node is not None
+        return {replica.name: replica.term for replica in node.replicas.groups.values()}
