@@ -237,14 +237,21 @@ class RaftNode:
         self.add(Entry(end, buf, kind, followed))
         return end
 
-    def change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...], in_marker: bool = False) -> Position:
+    def change(
+        self,
+        voters: tuple[Voter, ...],
+        learners: tuple[Voter, ...],
+        in_marker: bool = False,
+        caught_up_at: Position | None = None,
+    ) -> Position:
         """Add or remove one voter, or change the learners (membership rule 3; dissertation §4.1).
 
         The leader's own marker must be committed first (the correction of 2015).
-        A new voter must have all that is committed.
+        A new voter must have caught up. That keeps the group available; safety does not depend on it (§4.2.1).
 
         :param in_marker: take no offset (membership rule 4). This node stands for the next term, and the result is the
             position of that term's marker. The change is dropped if the node loses that election.
+        :param caught_up_at: the position that a new voter must have on disk; by default the commit.
         :raises NotLeading, ChangeRefused: not now, or more than one voter at a time.
         """
         reverts_marker = self.lead is not None and self.changing_in_marker and self._reverts_to_one_voter(voters)
@@ -254,7 +261,8 @@ class RaftNode:
             raise ChangeRefused("a membership change is in progress")
         if len(set(voters) ^ set(self.voters)) > 1 or not voters:
             raise ChangeRefused("only one voter can be changed at a time")
-        if any(self.progress(new) < self.commit for new in set(voters) - set(self.voters)):
+        required = self.commit if caught_up_at is None else caught_up_at
+        if any(self.progress(new) < required for new in set(voters) - set(self.voters)):
             raise ChangeRefused("a new voter must first catch up as a learner")
         if not in_marker:
             return self.propose(control.voters_batch(voters, learners, 0), 1, VOTERS)

@@ -3,7 +3,7 @@
 1. A voter is *fitter* for a group if it fails no check that affects all groups, and either this node fails one, or the
    group's commits are stalled, or the voter has fewer cut links to the group's members. So with one cut link, the third
    node leads what both ends replicate.
-2. A leadership moves only to a fitter voter that has all committed entries.
+2. A leadership moves only to a fitter voter that has caught up (`Members.has_caught_up`).
    If there is none, this node continues to lead.
 3. A transfer needs the heir to have every entry.
    If the entries do not arrive, the leader steps down for the heir instead.

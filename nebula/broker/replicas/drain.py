@@ -114,6 +114,7 @@ class Drain:
         self._running = False
         self._after: deque[Callable[[], None]] = deque()
         self.send = environment.peers.send
+        self.clock = environment.clock
         self.space = environment.space
         self.catch_up = environment.catch_up
         self.read_ahead = environment.read_ahead

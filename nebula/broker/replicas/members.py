@@ -10,14 +10,26 @@ from collections.abc import Callable
 from nebula.model import Position, Voter
 from nebula.raft.interface import RaftMemberChanges
 
+MAX_LAG = 0.5
+"""The election timeouts by which a replica that has caught up may be behind the commit.
+A leadership transfer must make up for that within one."""
+MAX_SAMPLE_AGE = 2.5
+"""The election timeouts for which a sample of the commit counts: longer than the interval between two checks of a
+leader with traffic (`steady.py`)."""
+
 
 class Members:
     """The members of one replica's group, as this replica knows them."""
 
-    __slots__ = ("_node", "_refresh", "_touch", "_wake")
+    __slots__ = ("_clock", "_commits", "_node", "_refresh", "_touch", "_wake")
 
     def __init__(
-        self, raft: RaftMemberChanges, refresh: Callable[[], None], wake: Callable[[], None], touch: Callable[[], None]
+        self,
+        raft: RaftMemberChanges,
+        refresh: Callable[[], None],
+        wake: Callable[[], None],
+        touch: Callable[[], None],
+        clock: Callable[[], float],
     ) -> None:
         """The replica's `refresh` comes before its progress is read, its `wake` before a change,
         and its `touch` after."""
@@ -25,6 +37,9 @@ class Members:
         self._refresh = refresh
         self._wake = wake
         self._touch = touch
+        self._clock = clock
+        self._commits: list[tuple[float, Position]] = []
+        """Recent samples of this leader's commit, with their times, oldest first."""
 
     @property
     def _raft(self) -> RaftMemberChanges:
@@ -72,8 +87,27 @@ class Members:
         return self._raft.progress(voter)
 
     def has_caught_up(self, voter: Voter) -> bool:
-        """Whether `voter` has all committed entries."""
-        return self._raft.progress(voter) >= self._raft.commit
+        """Whether `voter` has all entries that were committed `MAX_LAG` ago.
+
+        Under steady traffic, a replica that responds later than the majority never has the commit of this instant.
+        """
+        return self._raft.progress(voter) >= self.sample_commit()
+
+    def sample_commit(self) -> Position:
+        """Record the present commit. Return the latest sample that is `MAX_LAG` old, or else the oldest."""
+        raft, now, samples = self._raft, self._clock(), self._commits
+        if not raft.serving:
+            return raft.commit
+        timeout = raft.settings.election_timeout
+        if not samples or samples[-1][0] <= now - raft.settings.heartbeat / 2 or samples[-1][1].term != raft.term:
+            samples.append((now, raft.commit))
+        while len(samples) > 1 and (
+            samples[1][0] <= now - MAX_LAG * timeout
+            or samples[0][0] < now - MAX_SAMPLE_AGE * timeout
+            or samples[0][1].term != raft.term
+        ):
+            del samples[0]
+        return samples[0][1]
 
     def silence(self, voter: Voter) -> float:
         """The election timeouts since this leader last received a message from `voter`;
@@ -101,7 +135,7 @@ class Members:
         """
         self._wake()
         try:
-            return self._raft.change(tuple(sorted(voters)), tuple(sorted(learners)), in_marker)
+            return self._raft.change(tuple(sorted(voters)), tuple(sorted(learners)), in_marker, self.sample_commit())
         finally:
             self._touch()
 

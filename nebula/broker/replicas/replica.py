@@ -113,7 +113,7 @@ class Replica(ReplicaState):
         self.unusual = True
         """Whether more is pending than appends and commits, so that the end of a sync round needs a
         pass of the drain."""
-        self.members = Members(raft, self.refresh, self.wake, self.touch)
+        self.members = Members(raft, self.refresh, self.wake, self.touch, drain.clock)
         self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
         """Bound methods, to save a call: every write goes through them."""

@@ -180,6 +180,7 @@ class SteadyGroups(ReplicaListener):
         lead = raft.lead
         if lead is None or replica.stopped:
             return
+        replica.members.sample_commit()
         lagging = lead.lagging()
         waits = bool(lagging) and self._chase(replica, lead, lagging, now)
         idle = not waits and replica.appended_at <= queued_at and raft.commit == raft.end()

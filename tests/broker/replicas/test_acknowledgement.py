@@ -232,7 +232,7 @@ class LeaderTests(SynchronousTestCase):
             self.assertTrue(self.replica.busy)
 
     def test_a_follower_that_has_the_commit_has_caught_up(self):
-        """If this failed, a follower that lacks one committed record could become a voter."""
+        """If this failed, a follower that has lacked a committed record for an unknown time could become a voter."""
         self.commit(2)
         for offset in (1, 2):
             self.hear(N3, m.AppendReply(1, Position(1, offset), 0))

@@ -198,7 +198,7 @@ class Node:
         self.raft.propose(build_batch([(None, text.encode(), (), 0)]), 1)
 
     def do_change(self, _voters: str, *words: str) -> None:
-        self.raft.change(*members_in(words), self.in_markers)
+        self.raft.change(*members_in(words), self.in_markers, START)  # a new voter may lag by any amount
 
     def do_transfer(self, target: str) -> None:
         self.raft.transfer(voter(target))

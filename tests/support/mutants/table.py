@@ -204,7 +204,7 @@ REPLICATION = (
 )
 MEMBERS = (
     Mutant("a learner becomes a voter before it has caught up",
-           RaftNode.change, "self.progress(new) < self.commit", "False",
+           RaftNode.change, "self.progress(new) < required", "False",
            (Test("raft.test_scenarios.MemberTests.test_a_learner_that_lags_does_not_become_a_voter"),)),
     Mutant("two voters are changed at a time",
            RaftNode.change, "> 1 or not voters", "> 9 or not voters",

@@ -92,6 +92,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
     "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
     "partial failures": PartialFailureWorld,
+    "unequal nodes": UnequalWorld,
     "handovers": HandoverComparison,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,
@@ -106,7 +107,6 @@ WORLDS: dict[str, Callable[[int], Any]] = {
 }
 """The kinds that must pass with every seed."""
 KNOWN_FAILURES: dict[str, Callable[[int], Any]] = {
-    "unequal nodes": UnequalWorld,
     "catch-up over a thin link": ThinLinkWorld,
     "bulk load": BulkLoadWorld,
 }

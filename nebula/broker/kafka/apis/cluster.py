@@ -294,7 +294,7 @@ class QuorumApi:
     def _replica(self, replica: Replica, voter: Voter) -> dict[str, Any]:
         heard = int((time.time() - (replica.members.silence_s(voter) or 0.0)) * 1000)
         end = replica.end if voter == self.cluster.me else replica.members.progress(voter)
-        caught_up = voter == self.cluster.me or (self.peers.connected(voter) and end >= replica.commit)
+        caught_up = voter == self.cluster.me or (self.peers.connected(voter) and replica.members.has_caught_up(voter))
         return {
             "replica_id": self.cluster.node_id(voter.node),
             "replica_directory_id": voter.incarnation,

@@ -341,7 +341,8 @@ class SimulatedCluster:
         voters = replica.raft.voters
         having = [v.node for v in voters if self._has(v.node, v.incarnation, folder, value)]
         before = replica.members.voters_before  # a response may arrive after a voter that counted was removed
-        had = sum(self._has(v.node, v.incarnation, folder, value) for v in before) if len(before) > len(voters) else 0
+        counts = len(before) > len(voters) or replica.members.since > replica.commit  # or a lagging one is being added
+        had = sum(self._has(v.node, v.incarnation, folder, value) for v in before) if counts else 0
         if len(having) * 2 <= len(voters) and had * 2 <= len(before):
             self.fail(f"{replica.name}: {value[:20]!r} is acknowledged, and durable on {having} of {voters} only")
 

@@ -1,0 +1,17 @@
+"""Progress while the load continues, on unequal nodes and slow links."""
+
+from __future__ import annotations
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.simulator.kinds import WORLDS
+
+TIER = "gate"
+ALSO_TESTS = ("broker/control", "broker/network", "broker/replicas")
+
+
+class UnderLoadTests(SynchronousTestCase):
+    def test_unequal_nodes(self) -> None:
+        """If this failed, a partition would move to a farther or slower node, or return to it,
+        only when its producers stop."""
+        WORLDS["unequal nodes"](1).run()
