@@ -95,7 +95,7 @@ class DiskFailed(NebulaError):
 
 
 class DiskFull(NebulaError):
-    """The disk is full, and no log of this node accepts writes until space is free. Clients retry."""
+    """The disk of this node is full, or no majority of a group has disk space. Clients retry."""
 
     code = "NEB-1306"
 

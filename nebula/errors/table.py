@@ -149,8 +149,8 @@ NEB-1305 NotALog
   what: The directory contains no readable partition.
   do: Specify a node's --data-dir, or one of the directories in its `partitions` subdirectory.
 NEB-1306 DiskFull again
-  what: The partition leader's disk is full. Produce requests are rejected; reads and elections continue.
-  do: Enlarge that node's disk, or remove unrelated files; writes then resume. A shorter retention also helps, but deletes records.
+  what: The disk of the partition's leader is full, or no quorum of its replicas has disk space. Produce requests are rejected; reads and elections continue.
+  do: Enlarge the full disks, or remove unrelated files; writes then resume. A shorter retention also helps, but deletes records.
 NEB-1307 CachedRecordsLost
   what: A power failure lost records of a topic with write.caching=true, because a quorum had them only in memory.
   do: The records cannot be recovered; publish them again if you can. Set write.caching=false on topics that must not lose records.
@@ -215,8 +215,8 @@ NEB-2110 TooManyWaits
   what: The request was rejected because too many DeleteRecords requests are waiting for the partition's followers.
   do: Wait for the earlier requests to complete. If they do not, check for nodes that are down with `nebula members`.
 NEB-2111 ReplicasUnreachable
-  what: Fewer replicas are reachable than the topic's min.insync.replicas requires. The records were not stored.
-  do: Start the nodes that are down (see `nebula members`). A lower min.insync.replicas also helps, but leaves records with fewer copies.
+  what: Fewer replicas are reachable and have disk space than the topic's min.insync.replicas requires. The records were not stored.
+  do: Start the nodes that are down (see `nebula members`), or enlarge the full disks. A lower min.insync.replicas also helps, but leaves records with fewer copies.
 NEB-2112 ReplicasLost
   what: A quorum stored the record, but fewer replicas than min.insync.replicas requires, because other replicas went down.
   do: An idempotent producer retries and gets the same offset, so no action is needed. Other producers may store the record twice.

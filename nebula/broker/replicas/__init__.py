@@ -14,6 +14,7 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
 - `dormancy`: thousands of idle groups that cost nothing. `election_queue`: how they find a new leader. `presence`: node
   heartbeats. `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them.
   `rounds`: visits all replicas, a few at a time. `log_checkpoints`: chooses the logs that get a checkpoint.
+  `peer_disks`: the other nodes whose disks are full.
 - `repair`: repairs corrupt replicas. `catch_up`: paces the reads for followers that are behind.
   `read_ahead`: loads old records into the page cache. `samples`: figures for metrics.
 - `host`: assembles the package for the node, the simulator and the tests.

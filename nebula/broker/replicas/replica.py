@@ -24,6 +24,7 @@ from nebula.broker.replicas.catch_up import CatchUpReads
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
+from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
@@ -99,6 +100,7 @@ class Replica(ReplicaState):
         raft: RaftNode,
         log: NebulaLog,
         drain: Drain,
+        peer_disks: PeerDisks,
         listener: ReplicaListener | None = None,
         tp: TopicPartition | None = None,
     ) -> None:
@@ -114,7 +116,7 @@ class Replica(ReplicaState):
         """Whether more is pending than appends and commits, so that the end of a sync round needs a
         pass of the drain."""
         self.members = Members(raft, self.refresh, self.wake, self.touch, drain.clock)
-        self.appends = Appends(self, drain)
+        self.appends = Appends(self, drain, peer_disks)
         self.append, self.append_then = self.appends.append, self.appends.append_then
         """Bound methods, to save a call: every write goes through them."""
         self.start_agreement = LogStartAgreement()
@@ -662,9 +664,10 @@ class Replica(ReplicaState):
 class Appends:
     """Accepts clients' batches on the leader, and acknowledges each when it is committed."""
 
-    def __init__(self, replica: Replica, drain: Drain) -> None:
+    def __init__(self, replica: Replica, drain: Drain, peer_disks: PeerDisks) -> None:
         self._replica = replica
         self._drain = drain
+        self._peer_disks = peer_disks
         self._waiters = CommitWaiters()
         self.strict = StrictWaiters()
 
@@ -673,6 +676,7 @@ class Appends:
 
         :raises NotLeading: this replica does not lead (also the Deferred's failure when leadership is lost later).
         :raises ReplicasUnreachable: the topic asks for more durable voters than can be had; nothing was appended.
+        :raises DiskFull: this node or a majority has no disk space; nothing was appended.
         :raises nebula.cluster.producers.ProducerError: the sequence number or epoch does not fit.
         """
         waiter: Deferred[Offset] = Deferred()
@@ -706,6 +710,8 @@ class Appends:
             waiters = self.strict
         if self._drain.shut(replica) or replica.short:  # writes that wait for disk space are not in `producers` yet
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+        if self._peer_disks.full:
+            self._peer_disks.require_space(replica, replica.min_durable)
         width = header.last_offset_delta + 1
         if header.producer_id < 0:
             end = raft.propose(batch, width, DATA, followed)
@@ -740,6 +746,8 @@ class Appends:
             replica.wake()
         if self._drain.shut(replica) or replica.short:
             raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+        if self._peer_disks.full:
+            self._peer_disks.require_space(replica)
         header, ended = read_header(batch), read_end(batch)
         producers.state.check_end(header, ended)
         end = raft.propose(batch, 1, TRANSACTION_END)
