@@ -17,6 +17,7 @@ import mmap
 import os
 import socket
 import stat
+import struct
 import sys
 import threading
 import time
@@ -25,7 +26,7 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from importlib import import_module
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from nebula.model import Buffer, StartRefused
 
@@ -195,6 +196,34 @@ def set_user_timeout(sock: socket.socket, timeout_ms: int) -> None:
     Other systems than Linux keep their default."""
     if hasattr(socket, "TCP_USER_TIMEOUT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, timeout_ms)
+
+
+class SendProgress(NamedTuple):
+    """The bytes that were written to a TCP connection, by how far they have come."""
+
+    acknowledged: int
+    in_flight: int
+    unsent: int
+
+    @property
+    def written(self) -> int:
+        return self.acknowledged + self.in_flight + self.unsent
+
+
+_TCP_INFO = struct.Struct("=120xQ16xI")
+"""`tcpi_bytes_acked` and `tcpi_notsent_bytes` of Linux's `struct tcp_info`."""
+
+
+def send_progress(sock: socket.socket) -> SendProgress | None:
+    """The progress of what was written to a socket. None if it is closed, and on other systems than Linux."""
+    if not (LINUX and hasattr(socket, "TCP_INFO")):
+        return None
+    try:
+        (queued,) = struct.unpack("i", _fcntl.ioctl(sock, import_module("termios").TIOCOUTQ, bytes(4)))
+        acknowledged, unsent = _TCP_INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
+    except (OSError, ValueError, struct.error):
+        return None
+    return SendProgress(acknowledged, max(0, queued - unsent), unsent)
 
 
 @contextmanager

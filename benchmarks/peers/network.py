@@ -19,7 +19,7 @@ def tcp() -> str:
 def on_equal_terms() -> None:
     """Run this program again in a network of its own with TCP's reno, if this machine's default is bbr.
 
-    Nebula chooses cubic for its connections, and the others cannot. With bbr NATS needs up to twice the CPU time.
+    Nebula chooses cubic on loopback, and the others cannot. With bbr NATS needs up to twice the CPU time.
     """
     if tcp() != "bbr":
         return

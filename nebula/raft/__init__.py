@@ -101,8 +101,9 @@ Replication
 A leader has a `Progress` for each peer. It begins with a *probe*: one append, to see whether the logs agree there. Once
 the peer agrees, the leader streams without waiting for responses, as far as a window of bytes allows. For a peer that
 is further behind, the leader reads from disk at the pace of the acknowledgements, so a large lag costs no memory. If
-`match` stands still for an election timeout, a run was lost on the way, and the leader probes again. A silent peer gets
-heartbeats only, so nothing is read from disk for it; the leader probes it again once it has answered one.
+`match` stands still for an election timeout, a run may be lost, and the leader sends an empty probe behind the last
+one. It sends entries again only if the peer rejects that. A silent peer gets heartbeats only, so nothing is read from
+disk for it; the leader probes it again once it has answered one.
 
 A *run* is the batches of one append. Before a follower accepts any of it, it checks every batch's checksum and that the
 batches continue its log. It refuses a corrupt run. The leader then checks its own bytes: if they are the cause, its

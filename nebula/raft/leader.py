@@ -20,9 +20,11 @@ MAX_UNCOMMITTED = 64 << 20
 
 
 class ReadBudget(Protocol):
-    """Limits the committed entries that are read for followers. After a refusal, its owner must call `ready` again."""
+    """Limits the committed entries that are read for followers, and all entries for one whose queue is full.
+    After a refusal, its owner must call `ready` again."""
 
     def allows(self, follower: Voter, position: Position, max_bytes: int) -> bool: ...
+    def is_queue_full(self, follower: Voter) -> bool: ...
     def spend(self, nbytes: int) -> None: ...
 
 
@@ -302,6 +304,8 @@ class Leader:
                 raft.promise(voter, m.Install(raft.term, raft.tail.log.start_record()))
                 return latest
             is_empty = progress.state is EMPTY_PROBE_DUE
+            if budget is not None and not is_empty and budget.is_queue_full(voter):
+                return latest
             if latest is None or latest.prev != progress.next or is_empty or not 0 < latest.run.size <= room:
                 paced_by = budget if progress.next < raft.commit and not is_empty else None
                 limit = min(room, raft.settings.run_bytes)

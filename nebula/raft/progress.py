@@ -12,6 +12,9 @@
 
 A rejection makes a probe due in every state. Where the leader may send, but has deleted what the peer needs,
 it sends its start record instead: INSTALLING. Heartbeats are sent in every state.
+
+An append without a response may be lost, or wait for a slow link or disk. So it is not sent again on a timeout. The
+empty probe continues where the appends in flight end, and arrives behind them: only a peer that lacks them rejects it.
 """
 
 from __future__ import annotations
@@ -53,8 +56,8 @@ class Progress:
     """One peer's progress. Only the `Leader` changes it."""
 
     __slots__ = (
-        "compacted", "failures", "heard", "in_flight", "match", "moved", "next", "round", "stalled", "start", "state",
-        "unacked",
+        "compacted", "failures", "heard", "in_flight", "is_first_probe", "match", "moved", "next", "probed", "round",
+        "stalled", "start", "state", "unacked",
     )  # fmt: skip
 
     def __init__(self, next_: Position, now: float) -> None:
@@ -67,10 +70,14 @@ class Progress:
         """The number of consecutive rejected appends and unacknowledged installs. Each doubles the backoff."""
         self.unacked: deque[tuple[Position, int]] = deque()
         self.in_flight = 0
+        self.probed: tuple[Position, int] | None = None
+        """The end and the size of the entries in the present probe. They are in flight when streaming begins."""
+        self.is_first_probe = True
+        """The first probe is small, and its peer may be down. So its entries do not count as in flight."""
         self.heard = now
         """The time of the peer's last response."""
         self.moved = now
-        """When `match` last grew or a probe was sent. If this stands still, an append was lost on the way."""
+        """When `match` last grew or a probe was sent. If this stands still, an append may be lost."""
         self.stalled: tuple[Position, float] | None = None
         """The `match` that `is_stalled` saw last, and when it first saw it."""
         self.round = 0
@@ -101,6 +108,8 @@ class Progress:
         if self.state is not STREAMING:
             self._enter(PROBE_SENT)
             self.moved = now
+            if size and not self.is_first_probe:
+                self.probed = end, size
             return
         if not self.unacked:
             self.moved = now
@@ -110,7 +119,7 @@ class Progress:
 
     def sent_start_record(self, now: float) -> None:
         self._enter(INSTALLING)
-        self.moved = now
+        self.moved, self.probed = now, None
 
     def acknowledged(self, match: Position, now: float) -> None:
         if match > self.match:
@@ -121,6 +130,9 @@ class Progress:
         if self.state is INSTALLING or (self.state is not STREAMING and match >= self.next):
             self._enter(STREAMING)
             self.next = self.match
+            probed, self.probed = self.probed, None
+            if probed is not None and probed[0] > self.match:
+                self.sent(*probed, now)
         self.next = max(self.next, self.match)
 
     def probe(self, position: Position) -> None:
@@ -129,12 +141,13 @@ class Progress:
         self.next = max(position, self.match)
         self.unacked.clear()
         self.in_flight = 0
-        self.stalled = None
+        self.stalled = self.probed = None
+        self.is_first_probe = False
 
     def probe_empty(self, start: Position) -> None:
-        """Give up the appends in flight, and ask with an empty one how far the peer is.
+        """Stop streaming, and ask with an empty append whether the peer has all that was sent.
         `start` is where the leader's log begins."""
-        self.probe(start)
+        self.probe(max(start, self.next))
         self._enter(EMPTY_PROBE_DUE)
 
     def is_stalled(self, now: float, timeout: float) -> bool:

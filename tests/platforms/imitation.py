@@ -39,7 +39,7 @@ def not_linux() -> None:
     remove(select, "epoll", "EPOLL")
     remove(os, "fdatasync", "posix_fallocate", "posix_fadvise", "sched_getaffinity", "pidfd_open", "O_PATH", "pipe2")
     os.process_cpu_count = os.cpu_count  # as Python defines it without sched_getaffinity
-    remove(socket, "TCP_USER_TIMEOUT", "TCP_CONGESTION", "TCP_DEFER_ACCEPT", "SOCK_NONBLOCK")
+    remove(socket, "TCP_USER_TIMEOUT", "TCP_CONGESTION", "TCP_INFO", "TCP_DEFER_ACCEPT", "SOCK_NONBLOCK")
     remove(signal, "pidfd_send_signal")
     remove(time, "CLOCK_BOOTTIME")
     remove(selectors, "EpollSelector")

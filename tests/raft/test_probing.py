@@ -107,6 +107,39 @@ class ProbingTests(SynchronousTestCase):
         self.assertTrue(disk.exists("/d/p/quarantine"))
 
 
+class SlowLinkTests(SynchronousTestCase):
+    """n3 responds to heartbeats, but has acknowledged none of three appends for an election timeout."""
+
+    def setUp(self) -> None:
+        self.leader = a_leader()
+        self.leader.step(N3, m.AppendReply(1, Position(1, 0), 0))
+        for _ in range(3):
+            propose(self.leader)
+            drain(self.leader)
+        for _ in range(2):
+            self.leader.tick(self.leader.now + 0.6)
+            self.leader.step(N3, m.HeartbeatReply(1, Position(1, 0), 0))
+        self.assertEqual(self.appends(), [(3, 3)])
+
+    def appends(self) -> list[tuple[int, int]]:
+        """The offsets from which and up to which the appends reach that n3 is sent now."""
+        sent = [message for to, message in drain(self.leader) if to == N3 and isinstance(message, m.Append)]
+        return [(each.prev.offset, each.run.end.offset) for each in sent]
+
+    def test_late_appends_are_not_sent_again(self) -> None:
+        """If this failed, a link or disk that is too slow for its load would get that load twice."""
+        for offset in 1, 2, 3:
+            self.leader.step(N3, m.AppendReply(1, Position(1, offset), 0))
+            self.assertEqual(self.appends(), [])
+        propose(self.leader)
+        self.assertEqual(self.appends(), [(3, 4)])
+
+    def test_lost_appends_are_sent_again(self) -> None:
+        """If this failed, a follower would never get the appends that were lost with a connection."""
+        self.leader.step(N3, m.AppendReject(1, Position(1, 1), 0, Position(1, 3)))
+        self.assertEqual(self.appends(), [(1, 3)])
+
+
 class ResignationTests(SynchronousTestCase):
     """A leader whose replica is stopped."""
 

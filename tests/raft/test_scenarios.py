@@ -125,7 +125,8 @@ class RepairTests(SynchronousTestCase):
         leader.step(N3, m.AppendReply(1, Position(1, 2), 0))
         self.assertEqual([message for to, message in drain(leader) if to == N3], [])
         leader.step(N3, m.AppendReply(1, Position(1, 4), 0))
-        self.assertEqual([message.prev for to, message in drain(leader) if to == N3], [Position(1, 4)])
+        propose(leader)
+        self.assertEqual([message.prev for to, message in drain(leader) if to == N3], [Position(1, 9)])
 
     def test_two_leaders_in_a_row_with_tails_of_their_own(self) -> None:
         """35. Broken: a node cuts by offset or by its commit,

@@ -263,7 +263,7 @@ class LeaderTests(SynchronousTestCase):
         propose(raft)
         raft.step(N3, m.AppendReject(1, START, 0))
         for allowed, receivers in ((False, [N2]), (True, [N3])):
-            budget = Mock(allows=Mock(return_value=allowed))
+            budget = Mock(allows=Mock(return_value=allowed), is_queue_full=lambda _follower: False)
             self.assertEqual(
                 (
                     [to for to, each in raft.ready(budget=budget).messages if isinstance(each, m.Append)],
@@ -271,6 +271,16 @@ class LeaderTests(SynchronousTestCase):
                 ),
                 (receivers, allowed),
             )
+
+    def test_nothing_is_added_to_a_full_queue(self):
+        """If this failed, an append would be dropped, and all that follow it would cross the link in vain."""
+        for full, receivers in ((N3, [N2]), (None, [N2, N3])):
+            raft = a_serving_leader()
+            raft.step(N3, m.AppendReply(1, Position(1, 0), 0))
+            propose(raft)
+            budget = Mock(is_queue_full=lambda follower, full=full: follower == full)
+            appends = [to for to, each in raft.ready(budget=budget).messages if isinstance(each, m.Append)]
+            self.assertEqual(appends, receivers)
 
     def test_late_events_change_nothing(self):
         """If this failed, an old rejection or sync would lower what a leader counts."""

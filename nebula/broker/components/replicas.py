@@ -11,6 +11,7 @@ from nebula.broker.components.environment import NodeEnvironment
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.disk.descriptors import Descriptors
 from nebula.broker.disk.files import RealDisk
+from nebula.broker.network.bulk_queues import BulkQueues
 from nebula.broker.network.peers import Peers
 from nebula.broker.network.tls import why_not_on_fast_path
 from nebula.broker.process.counters import Sample, Stalls
@@ -70,8 +71,8 @@ class ReplicaService(NodeService):
             timers=env.clock,
             rng=env.system.rng,
             stirred=partial(self._timer.call_within, TICK),
-            catch_up=CatchUpPacer(reactor, peers.queued_bytes),
             read_ahead=ReadAhead(self._read_thread, env.clock),
+            catch_up=CatchUpPacer(reactor, BulkQueues(peers)),
         )
         times = RaftSettings(election_timeout=settings.election_timeout, heartbeat=settings.heartbeat)
         self.host = host = ReplicaHost(me, environment, times, on_disk_error, on_replica_error, self.repairs)

@@ -4,7 +4,8 @@ Once a second, each node probes both of its connections to each peer, and exchan
 
 1. A link is *cut* only on proof that the peer runs: it has responded on another path in consecutive rounds, while an
    older probe is still unanswered. So a peer that is down, paused or slow cuts no link. Rounds are counted, not
-   seconds, so neither does a pause of this node.
+   seconds, so neither does a pause of this node. A probe is not unanswered while the bytes that are queued before it
+   are being acknowledged, so neither does a slow link.
 2. The other path is the control connection, or a third node that reports no failure of its own link to the peer.
 3. A cut link has to pass a large probe before it is trusted again. Otherwise a link with a wrong MTU would seem
    repaired whenever TCP reconnects. Healthy links get only small probes, which cannot block a connection.
@@ -20,6 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -33,7 +35,7 @@ from nebula.model import NebulaError, NodeName
 
 CONTROL_PROOFS, BULK_PROOFS = 2, 4
 """The consecutive rounds of proof after which a link is cut.
-A probe on the bulk connection may wait behind megabytes of appends."""
+A probe on the bulk connection may wait in the peer's receive buffer, behind megabytes of appends."""
 SMALL_PACKET_PROOFS = 8
 """The rounds for which only the control connection must work before the size of packets is blamed.
 After a repair of the network, one connection recovers some seconds before the other."""
@@ -146,6 +148,8 @@ class LinkMonitor:
         self._rounds += 1
         links = {name: found for name in members if (found := self._peers.channels(name)) and _has_status(found[0])}
         self._known = {name: self._known.get(name) or _Peer() for name in links}
+        for link in chain.from_iterable(links.values()):
+            link.calls.excuse_queued_probes()
         self.unanswered = [name for name, both in links.items() if any(each.calls.missed_probes for each in both)]
         for name, peer in self._known.items():
             self._judge(peer, *links[name])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from twisted.internet.defer import Deferred, fail
 
@@ -27,6 +27,15 @@ LARGE_PROBE_BYTES = 20_000
 """More than two jumbo frames, so that a large probe fills a packet at every MTU."""
 
 
+class _QueuedProbe(NamedTuple):
+    """The place of a probe in its connection's stream of bytes."""
+
+    connection: FramedProtocol
+    begins_at: int
+    acknowledged: int
+    """How far the stream was acknowledged at the latest check."""
+
+
 class OutgoingCalls:
     """Matches responses to calls, and records since when the peer has sent none."""
 
@@ -39,9 +48,12 @@ class OutgoingCalls:
         self._nbytes = 0
         self._serial = 0
         self.missed_probes = 0
-        """The probes since the last response. A probe counts even if there was no connection to send it on."""
+        """The probes since the last response, or since `excuse_queued_probes` found progress.
+        A probe counts even if there was no connection to send it on."""
         self._is_large = False
         """Whether the last probe was large. Only the response to a large one counts then."""
+        self._queued_probe: _QueuedProbe | None = None
+        """The oldest probe without a response."""
 
     def __len__(self) -> int:
         return len(self._calls)
@@ -75,12 +87,26 @@ class OutgoingCalls:
         self._is_large = large
         connection = self._connection()
         if connection is not None:
+            is_oldest = self._queued_probe is None or self._queued_probe.connection is not connection
+            if is_oldest and (progress := connection.send_progress()) is not None:
+                self._queued_probe = _QueuedProbe(connection, progress.written, progress.acknowledged)
             call = {"id": LARGE_PROBE if large else SMALL_PROBE, "method": get_applied_offset.name, "params": None}
             connection.send([_frame({**call, "padding": " " * LARGE_PROBE_BYTES} if large else call)])
 
+    def excuse_queued_probes(self) -> None:
+        """Count no probe as missed if the peer has acknowledged whole packets of the queue before the oldest.
+
+        Later bytes prove nothing: a proxy may acknowledge them without passing them on.
+        """
+        probe = self._queued_probe
+        if probe is not None and (progress := probe.connection.send_progress()) is not None:
+            self._queued_probe = probe._replace(acknowledged=progress.acknowledged)
+            if min(progress.acknowledged, probe.begins_at) - probe.acknowledged >= LARGE_PROBE_BYTES:
+                self.missed_probes = 0
+
     def answered(self, response: dict[str, Any]) -> None:
         if not self._is_large or response["id"] == LARGE_PROBE:
-            self.missed_probes = 0
+            self.missed_probes, self._queued_probe = 0, None
         call = self._take(response["id"])
         if call is None:
             return

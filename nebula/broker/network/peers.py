@@ -316,11 +316,6 @@ class Peers:
             return None
         return link.protocol_now
 
-    def queued_bytes(self, to: Voter) -> int:
-        """The bytes of appends for a voter that its socket has not taken yet."""
-        connection = self.outbound(to, bulk=True)
-        return connection.pending_bytes if connection is not None else 0
-
     def knows(self, protocol: PeerProtocol) -> bool:
         """Whether the connection's peer has sent a hello and is a cluster member."""
         return protocol.remote is not None and self.is_member(protocol.remote["node"])

@@ -18,6 +18,7 @@ import socket
 import threading
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -29,14 +30,14 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
-from nebula.addresses import is_address, text_of
+from nebula.addresses import is_address, is_loopback, text_of
 from nebula.broker.network.host_names import NamedConnection
 from nebula.broker.network.tls import TLSProtocol, error_reason
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.process.reactor import weaken_owner_references
 from nebula.model import Buffer, DecodeError
 from nebula.native.boundary import Endpoint
-from nebula.platforms import TCP_KEEPIDLE
+from nebula.platforms import TCP_KEEPIDLE, SendProgress, send_progress
 from nebula.wire.frames import BLOCK, FrameReader
 
 HIGH_WATER = 4 << 20
@@ -52,8 +53,9 @@ WRITE_LIMIT = 1 << 20
 IOV_LIMIT = 512
 """Chunks per sendmsg; Linux takes 1024, and gains nothing above some hundred."""
 
-CONGESTION = b"cubic"
-"""bbr, the default of some systems, was 1.05 to 3 times slower where it was measured, on loopback."""
+LOOPBACK_CONGESTION = b"cubic"
+"""On loopback, bbr, the default of some systems, was 1.05 to 3 times slower. On lossy links it is far faster,
+so other connections keep the operator's choice."""
 
 
 _BLOCKS = threading.local()
@@ -120,6 +122,14 @@ class FramedProtocol(Protocol):
         """Send the buffers in order, immediately as far as the socket accepts them."""
         if self._writer is not None:
             self._writer.send(chunks)
+
+    def send_progress(self) -> SendProgress | None:
+        """How far everything that was given to `send` has come; None if that is not known."""
+        transport = self._transport.transport if isinstance(self._transport, TLSProtocol) else self._transport
+        progress: SendProgress | None = transport.send_progress() if hasattr(transport, "send_progress") else None
+        if progress is None or self._writer is transport:
+            return progress
+        return progress._replace(unsent=progress.unsent + self.pending_bytes)
 
     def pause(self) -> None:
         """Read no more from the socket. Frames that were read already still arrive: at most a buffer of them."""
@@ -383,6 +393,11 @@ class GatherTransport(tcp.Connection):
         """Whether data may bypass the queue: the queue is empty, and the connection is not closing."""
         return bool(self.connected and not (self._chunks_made or self._aborting or self._writeDisconnected))
 
+    def send_progress(self) -> SendProgress | None:
+        """The progress of the socket, with this transport's queue as unsent."""
+        progress = send_progress(self.socket) if self.connected else None
+        return progress and progress._replace(unsent=progress.unsent + self._queued)
+
     def _queue(self, chunks: Sequence[Buffer], size: int, sent: int) -> None:
         """Queue the part of `chunks` that the socket did not accept."""
         queue = self._chunks
@@ -479,13 +494,12 @@ class GatherTransport(tcp.Connection):
 
 
 def tune_socket(sock: socket.socket) -> None:
-    """Disable Nagle's algorithm and, where the system allows, select a congestion control that suits a data center."""
-    for option, value in ((socket.TCP_NODELAY, 1), (getattr(socket, "TCP_CONGESTION", None), CONGESTION)):
-        try:
-            if option is not None:
-                sock.setsockopt(socket.IPPROTO_TCP, option, value)
-        except OSError:
-            pass  # cubic is unavailable, or the socket is closed: both are detected elsewhere if they matter
+    """Disable Nagle's algorithm. On loopback, also select the congestion control, where the system allows."""
+    with suppress(OSError):  # cubic is unavailable, or the socket is closed: both are detected elsewhere if they matter
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        peer = sock.getpeername()[0]
+        if hasattr(socket, "TCP_CONGESTION") and (is_loopback(peer) or peer == sock.getsockname()[0]):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, LOOPBACK_CONGESTION)
 
 
 KEEPALIVE = ((TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))

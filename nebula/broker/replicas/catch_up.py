@@ -1,13 +1,15 @@
 """CatchUpPacer: limits the committed records that a node's leaders read from disk for followers that are behind.
 
 Each partition has its own window, so a node that is rebuilt would otherwise get several megabytes of every partition in
-one reactor turn. Records that are not committed yet are never delayed, and neither is the controller's log.
+one reactor turn. Records that are not committed yet wait only while the connection's queue is full.
+The controller's log never waits.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import islice
+from typing import Protocol
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once
@@ -19,17 +21,25 @@ SLICE_BYTES, PAUSE_S = 1 << 20, 0.002
 MAX_SLICES = 8
 """A longer pause earns up to so many slices.
 Otherwise a follower could not catch up with a leader whose turns are long."""
-MAX_QUEUED_BYTES = 4 << 20
-"""Nothing is read for a node while its connection has this much to send."""
 RESUMED_PER_PAUSE = 8
+
+
+class FollowerQueues(Protocol):
+    """The queues of the connections that carry appends."""
+
+    def is_short(self, follower: Voter) -> bool:
+        """Whether the link will soon have sent everything, so that more may be read for it."""
+
+    def is_full(self, follower: Voter) -> bool:
+        """Whether no append may be added."""
 
 
 class CatchUpPacer:
     """The budget of all replicas of a node."""
 
-    def __init__(self, clock: Clock, queued_bytes: Callable[[Voter], int]) -> None:
+    def __init__(self, clock: Clock, queues: FollowerQueues) -> None:
         self._clock = clock
-        self._queued_bytes = queued_bytes
+        self._queues = queues
         self._left = SLICE_BYTES
         self._pause = Once(self._begin_pause, self._resume)
         self._paused_at = 0.0
@@ -38,10 +48,16 @@ class CatchUpPacer:
         """For each follower, the calls that resume its leaders, the longest waiting first."""
 
     def allows(self, follower: Voter) -> bool:
-        if self._left > 0 and self._queued_bytes(follower) < MAX_QUEUED_BYTES:
+        if self._left > 0 and self._queues.is_short(follower):
             return True
         self._refused.append(follower)
         return False
+
+    def is_queue_full(self, follower: Voter) -> bool:
+        if not self._queues.is_full(follower):
+            return False
+        self._refused.append(follower)
+        return True
 
     def spend(self, nbytes: int) -> None:
         self._left -= nbytes
@@ -61,7 +77,7 @@ class CatchUpPacer:
     def _resume(self) -> None:
         self._left = SLICE_BYTES * min(MAX_SLICES, max(1, int((self._clock.seconds() - self._paused_at) / PAUSE_S)))
         for follower, calls in list(self._waiting.items()):
-            if self._queued_bytes(follower) < MAX_QUEUED_BYTES:
+            if self._queues.is_short(follower):
                 for resume in list(islice(calls, RESUMED_PER_PAUSE)):
                     del calls[resume]
                     resume()
@@ -85,3 +101,6 @@ class CatchUpReads:
 
     def spend(self, nbytes: int) -> None:
         self.pacer.spend(nbytes)
+
+    def is_queue_full(self, follower: Voter) -> bool:
+        return self.pacer.is_queue_full(follower)

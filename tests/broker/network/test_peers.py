@@ -39,7 +39,6 @@ from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.secret import Secret
 from nebula.broker.trust.stage import SecurityStage
 from nebula.levels import FIRST, NUMBERED_CALLS
-from nebula.model import Voter
 from nebula.raft import codec
 from tests.support.tiers import in_tier
 
@@ -449,7 +448,7 @@ class PeersTests(SynchronousTestCase):
         bulk.protocol_now.pending_bytes = BULK_LIMIT
         for chunk in (b"a", b"b"):
             bulk.queue([chunk], 1)
-        self.assertEqual((bulk.outbox, self.peers.queued_bytes(Voter("n2", "i"))), ([b"a"], BULK_LIMIT))
+        self.assertEqual(bulk.outbox, [b"a"])
 
     def test_a_failed_handshake_is_remembered(self):
         """If this failed, a node with an outdated secret would keep serving clients."""

@@ -16,7 +16,14 @@ from twisted.internet.selectreactor import SelectReactor
 from twisted.internet.testing import MemoryReactorClock, StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.network.transport import ACCEPT_PAUSE_S, HIGH_WATER, FramedProtocol, connect_tcp, listen_tcp
+from nebula.broker.network.transport import (
+    ACCEPT_PAUSE_S,
+    HIGH_WATER,
+    FramedProtocol,
+    connect_tcp,
+    listen_tcp,
+    tune_socket,
+)
 from nebula.model import Buffer, DecodeError
 
 TIER = "quick"
@@ -117,6 +124,19 @@ class OwnTransportTests(SynchronousTestCase):
                 return
             self.turn()
         self.fail("it never happened")
+
+    def test_the_progress_of_sent_bytes(self) -> None:
+        """Broken: a slow link counts as cut, or a link that has stopped counts as working."""
+        before, size = self.client.send_progress(), 4 * (Recorder.max_frame + 4)
+        self.server.pause()
+        self.client.send([framed(bytes(Recorder.max_frame))] * 4)
+        queued = self.client.send_progress()
+        self.assertGreater(queued.unsent, size / 2)
+        self.assertApproximates(queued.written - before.written, size, size / 10)  # the socket is read in two calls
+        self.server.resume()
+        self.turn_until(lambda: self.client.send_progress() == (before.acknowledged + size, 0, 0))
+        self._close()
+        self.assertIsNone(self.client.send_progress())
 
     def test_both_ways(self) -> None:
         """Broken: nothing works."""
@@ -305,6 +325,16 @@ class OwnTransportTests(SynchronousTestCase):
         self.port.doRead()
         self.assertEqual((clock.getReaders(), clock.getDelayedCalls()), ([self.port], []))
         self.port.reactor = self.reactor
+
+
+class CongestionControlTests(SynchronousTestCase):
+    def test_only_loopback_overrides_the_system(self) -> None:
+        """Broken: an operator's bbr is ignored on a lossy link, or slows down connections within one machine."""
+        for peer, is_overridden in ("127.0.0.2", True), ("::1", True), ("192.0.2.1", True), ("192.0.2.2", False):
+            sock = Mock(getpeername=lambda peer=peer: (peer, 1), getsockname=lambda: ("192.0.2.1", 2))
+            tune_socket(sock)
+            options = {each.args[1] for each in sock.setsockopt.call_args_list}
+            self.assertEqual(options, {socket.TCP_NODELAY, *[socket.TCP_CONGESTION] * is_overridden}, peer)
 
 
 class StockTransportTests(SynchronousTestCase):

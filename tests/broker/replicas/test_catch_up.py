@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.disk.files import RealFile
 from nebula.broker.replicas import catch_up
-from nebula.broker.replicas.catch_up import MAX_QUEUED_BYTES, MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
+from nebula.broker.replicas.catch_up import MAX_SLICES, PAUSE_S, SLICE_BYTES, CatchUpPacer
 from nebula.broker.replicas.read_ahead import ReadAhead
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.tiers import in_tier
@@ -20,8 +20,14 @@ TIER = "full"
 @in_tier("quick")
 class PacerTests(SynchronousTestCase):
     def setUp(self) -> None:
-        self.clock, self.queued = Clock(), Counter()
-        self.pacer = CatchUpPacer(self.clock, self.queued.__getitem__)
+        self.clock, self.queued = Clock(), dict[str, str]()
+        self.pacer = CatchUpPacer(self.clock, self)
+
+    def is_short(self, follower: str) -> bool:
+        return follower not in self.queued
+
+    def is_full(self, follower: str) -> bool:
+        return self.queued.get(follower) == "full"
 
     def read_slices(self) -> int:
         count = 0
@@ -42,7 +48,7 @@ class PacerTests(SynchronousTestCase):
     def test_a_slow_follower_delays_only_itself(self) -> None:
         """If this failed, records would be read only to be dropped from a full queue,
         or a hung node would block the others."""
-        self.queued["n2"], resumed = MAX_QUEUED_BYTES, []
+        self.queued["n2"], resumed = "long", []
         self.assertEqual((self.pacer.allows("n2"), self.pacer.allows("n3")), (False, True))
         self.pacer.retry_if_refused(lambda: resumed.append("n2"))
         self.clock.advance(PAUSE_S)
@@ -50,6 +56,15 @@ class PacerTests(SynchronousTestCase):
         self.queued.clear()
         self.clock.advance(PAUSE_S)
         self.assertEqual((resumed, self.clock.getDelayedCalls()), (["n2"], []))
+
+    def test_new_records_wait_only_for_a_full_queue(self) -> None:
+        """If this failed, a catch-up would delay commits, or a leader that has waited would never be resumed."""
+        self.queued, resumed = {"n2": "long", "n3": "full"}, []
+        self.assertEqual((self.pacer.is_queue_full("n2"), self.pacer.is_queue_full("n3")), (False, True))
+        self.pacer.retry_if_refused(lambda: resumed.append("n3"))
+        self.queued.clear()
+        self.clock.advance(PAUSE_S)
+        self.assertEqual(resumed, ["n3"])
 
 
 class ClusterTests(SynchronousTestCase):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from nebula.broker.kafka.apis.fetch import FetchAttempts
+from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.raft.leader import Leader
+from nebula.raft.progress import Progress
 from nebula.storage.log import LogStart
 from nebula.storage.sealed import Sealed
 from tests.support.mutants.catchers import Test
@@ -16,8 +18,14 @@ PACING = (
            Leader._feed, "not paced_by.allows(voter, progress.next, limit)", "False",
            (Test("broker.replicas.test_catch_up.ClusterTests"),)),
     Mutant("pacing: records are read for a connection that is full",
-           CatchUpPacer.allows, " and self._queued_bytes(follower) < MAX_QUEUED_BYTES", "",
+           CatchUpPacer.allows, " and self._queues.is_short(follower)", "",
            (Test("broker.replicas.test_catch_up.PacerTests"),)),
+    Mutant("pacing: appends that wait for a slow link are sent again",
+           Progress.probe_empty, "max(start, self.next)", "start",
+           (Test("raft.test_probing.SlowLinkTests"),)),
+    Mutant("pacing: a probe that waits for a slow link counts as missed",
+           LinkMonitor.tick, "link.calls.excuse_queued_probes()", "pass",
+           (Test("system.simulation.test_under_load.UnderLoadTests.test_catch_up_over_a_thin_link"),)),
     Mutant("pacing: a fetch does not wait for the page cache",
            FetchAttempts._attempt, "yield loading or ", "yield ",
            (Test("broker.kafka.test_read_ahead.ReadAheadTests"),)),

@@ -93,6 +93,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
     "partial failures": PartialFailureWorld,
     "unequal nodes": UnequalWorld,
+    "catch-up over a thin link": ThinLinkWorld,
     "handovers": HandoverComparison,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,
@@ -107,7 +108,6 @@ WORLDS: dict[str, Callable[[int], Any]] = {
 }
 """The kinds that must pass with every seed."""
 KNOWN_FAILURES: dict[str, Callable[[int], Any]] = {
-    "catch-up over a thin link": ThinLinkWorld,
     "bulk load": BulkLoadWorld,
 }
 """Kinds that show a fault which is not fixed. They run only by name."""

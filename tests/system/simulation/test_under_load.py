@@ -15,3 +15,7 @@ class UnderLoadTests(SynchronousTestCase):
         """If this failed, a partition would move to a farther or slower node, or return to it,
         only when its producers stop."""
         WORLDS["unequal nodes"](1).run()
+
+    def test_catch_up_over_a_thin_link(self) -> None:
+        """If this failed, a slow link would be reported as broken, or would carry appends twice."""
+        WORLDS["catch-up over a thin link"](0).run()

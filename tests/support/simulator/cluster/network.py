@@ -23,6 +23,7 @@ from twisted.internet.interfaces import ITCPTransport
 from twisted.python.failure import Failure
 from zope.interface import implementer
 
+from nebula.platforms import SendProgress
 from tests.support.simulator.clock import SimulatedClock
 
 if TYPE_CHECKING:
@@ -201,6 +202,7 @@ class End:
         self._sent: deque[tuple[float, bytes]] = deque()
         """What has not arrived yet, and since when it is on its way."""
         self._moving = False
+        self._arrived_bytes = 0
         self._crossing: int | None = None
         """The first bytes of `_sent`, for which a `Link` is occupied."""
         self._unread: deque[bytes] = deque()
@@ -253,6 +255,7 @@ class End:
                 self._sent.appendleft((at, rest))
             taken.append(data)
             nbytes -= len(data)
+            self._arrived_bytes += len(data)
         return taken
 
     def _cross(self, link: Link) -> None:
@@ -319,6 +322,11 @@ class End:
     @property
     def is_writable(self) -> bool:
         return not self._held
+
+    def send_progress(self) -> SendProgress | None:
+        """What TCP_INFO reports of a real socket."""
+        waiting, crossing = sum(len(data) for _at, data in self._sent), self._crossing or 0
+        return None if self.dead else SendProgress(self._arrived_bytes, crossing, max(0, waiting - crossing))
 
     def _pending(self) -> int:
         return sum(len(data) for _at, data in self._sent) + sum(map(len, self.other._unread))

@@ -153,6 +153,7 @@ class ThinLinkWorld(LoadedScene):
         behind = self.members["n3"]
         self.stop(behind)
         self.do(BulkWriter(self, "bulk").write(partitions, records))
+        self.run_for(2.0)  # until the leader has noticed that its appends were lost with the connection
         for name in "n1", "n2":
             self.network.set_link(self.members[name].machine.address, behind.machine.address, 0.02, bytes_per_s)
         self.begin_load(topic, interval_s=0.3)
