@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator,
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
+from itertools import dropwhile, islice
 from typing import Any, NamedTuple, TypeVar
 from uuid import uuid4
 
@@ -50,6 +51,8 @@ ROWS_PER_REQUEST, PARTITIONS_PER_REQUEST = 100, 1000
 """The size of a request for many topics. It bounds the time until the response, which lists all configs of each."""
 FETCHED = 8 << 20
 """The size of a fetch response, unless its first batch is larger."""
+PREFETCHED = 256 << 10
+"""The size of a partition's first fetch, which is made together with those of the next partitions."""
 LAST_TRY_S = 3.0
 """Seconds for one more request to a partition or node that seems unavailable: a little longer than an election."""
 POLL_S = 0.1
@@ -57,6 +60,7 @@ POLL_S = 0.1
 UNCOMMITTED = 0
 TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 2, 3, 5, 8
 """Where a config's value comes from, as Kafka numbers it."""
+FetchStart = tuple[TopicPartition, Offset]
 PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 
 
@@ -141,6 +145,7 @@ class ClusterAccess:
     def __init__(self, client: NebulaClient) -> None:
         self.client = client
         self._core = client._core
+        self.plan_fetches(())
 
     def _run(self, begin: Callable[[float], Coroutine[Any, Any, T]], timeout: float | None = None) -> T:
         return self.client._call(begin, timeout)
@@ -247,7 +252,27 @@ class ClusterAccess:
         :raises nebula.errors.OffsetOutOfRange: the partition begins behind it.
         :raises BackupFailed: an old message is corrupt.
         """
-        return self._fetch(tp, offset, FETCHED)
+        if (tp, offset) in self._planned:
+            self._prefetch(tp, offset)
+        return self._prefetched.pop((tp, offset), None) or self._fetch(tp, offset, FETCHED)
+
+    def plan_fetches(self, starts: Iterable[FetchStart]) -> None:
+        """Announce where `fetch` will begin to read partitions, in their order, so that they share round trips."""
+        self._planned = dict.fromkeys(starts)
+        self._prefetched: dict[FetchStart, Fetched | None] = {}
+
+    def _prefetch(self, tp: TopicPartition, offset: Offset) -> None:
+        """Make a planned fetch and the following ones concurrently. One that fails is repeated when it is due."""
+
+        def attempt(start: FetchStart) -> Fetched | None:
+            with suppress(ClientError, BackupFailed):
+                return self._fetch(*start, PREFETCHED, LAST_TRY_S)
+            return None
+
+        starts = list(islice(dropwhile(lambda each: each != (tp, offset), self._planned), MAX_CONCURRENT_REQUESTS))
+        for start in starts:
+            del self._planned[start]
+        self._prefetched = dict(zip(starts, side_by_side(attempt, starts), strict=True)) if len(starts) > 1 else {}
 
     def fetch_uncommitted(self, tp: TopicPartition, offset: Offset) -> memoryview:
         """Whole batches from the one with `offset` on, also beyond the last stable offset."""

@@ -42,7 +42,7 @@ from nebula.backup.continuation import (
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.state_reader import StateReader
-from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in
+from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in, subtract_spans
 from nebula.backup.transaction_cut import MAX_CUTS, after_committed, topics_with_commits
 from nebula.client.core.admin import Config
 from nebula.client.core.committed_batches import committed_between, header_at
@@ -129,15 +129,6 @@ def _next_moment(names: Iterable[str], now: datetime) -> str:
             with suppress(ValueError):
                 return (datetime.strptime(other, MOMENT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(MOMENT)
     return made
-
-
-def _without(span: OffsetSpan, others: Iterable[OffsetSpan]) -> list[OffsetSpan]:
-    """The parts of a range that none of the others has."""
-    (at, end), parts = span, []
-    for first, after in sorted(others):
-        parts.append((at, min(first, end)))
-        at = max(at, after)
-    return [part for part in (*parts, (at, end)) if part[0] < part[1]]
 
 
 def _topic_id(name: str, reported: bytes = b"") -> str:
@@ -380,8 +371,8 @@ class BackupWriter:
         spans, lost = self._uploaded[tp], [hole[:2] for hole in self._status(tp).lost]
         end = max(first, spans[-1][1])
         copied = self._copied(self._copies.get(topic.id, topic.id), tp)
-        saved = [hole for hole in lost if _without(hole, copied) != [hole]]
-        return max(first, min([end, *(gap[0] for gap in (*_without((first, end), [*spans, *lost]), *saved))]))
+        saved = [hole for hole in lost if subtract_spans(hole, copied) != [hole]]
+        return max(first, min([end, *(gap[0] for gap in (*subtract_spans((first, end), [*spans, *lost]), *saved))]))
 
     def _copied(self, folder: str, tp: TopicPartition) -> list[OffsetSpan]:
         return [(chunk.first, chunk.end) for chunk in self._chunks.get((folder, tp.partition), ())]
@@ -391,7 +382,7 @@ class BackupWriter:
         They include the holes of earlier backups, which may have been repaired."""
         first, end = topic.partitions[tp.partition]
         lost = (hole[:2] for hole in self._status(tp).lost)
-        return _without((self._tier_end(tp, first), end), [*self._copied(topic.id, tp), *lost])
+        return subtract_spans((self._tier_end(tp, first), end), [*self._copied(topic.id, tp), *lost])
 
     def _tier_end(self, tp: TopicPartition, first: Offset) -> Offset:
         """The first offset of a partition for which the backup needs a copy."""
@@ -553,7 +544,12 @@ class BackupWriter:
     def _read_topics(self, on_progress: Callable[[int], object]) -> None:
         # Schedule topics come first: compaction removes the schedules that are delivered after the end
         # offsets were read.
-        for name, topic in sorted(self.catalog.topics.items(), key=lambda each: each[0] not in self._schedule_topics):
+        topics = sorted(self.catalog.topics.items(), key=lambda each: each[0] not in self._schedule_topics)
+        every = [(topic, TopicPartition(name, at)) for name, topic in topics for at in range(len(topic.partitions))]
+        self._cluster.plan_fetches(
+            (tp, first) for topic, tp in every if tp not in self._unread for first, _ in self._uncopied(topic, tp)[:1]
+        )
+        for name, topic in topics:
             try:
                 for number in range(len(topic.partitions)):
                     tp = TopicPartition(name, number)
@@ -635,7 +631,7 @@ class BackupWriter:
         The copy continues after records that tiered storage cannot deliver."""
         first, end = topic.partitions[tp.partition]
         for hole in self._status(tp).lost:
-            for span in _without((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, tp)):
+            for span in subtract_spans((max(first, hole.first), min(end, hole.end)), self._copied(topic.id, tp)):
                 self._leave_out(tp, span, f"their objects in tiered storage are {hole.why}")
         for at, stop in self._uncopied(topic, tp):
             while at < stop:

@@ -11,7 +11,7 @@ and each partition is listed again when its objects are read.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -398,3 +398,12 @@ def _explain(result: CurrentTopic, partition: str, gone: OffsetSpan, log_start: 
             " their topic is deleted"
         )
         result.lost.append(f"offsets {deleted} to {end - 1} of {partition} ({why})")
+
+
+def subtract_spans(span: OffsetSpan, others: Iterable[OffsetSpan]) -> list[OffsetSpan]:
+    """The parts of a range that none of the others has."""
+    (at, end), parts = span, []
+    for first, after in sorted(others):
+        parts.append((at, min(first, end)))
+        at = max(at, after)
+    return [part for part in (*parts, (at, end)) if part[0] < part[1]]

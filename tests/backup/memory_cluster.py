@@ -102,6 +102,7 @@ class MemoryCluster(ClusterAccess):
 
     def __init__(self, cluster_id):
         self.client, self.id, self.paused_s = self, cluster_id, 0.0
+        self.plan_fetches(())
         self.known, self.members = {}, [Node(1, "127.0.0.1", 1)]
         self.cluster_configs, self.of_nodes, self.of_groups = {}, defaultdict(dict), defaultdict(dict)
         self.committed, self.shares = {}, {}

@@ -8,6 +8,7 @@ from pathlib import Path
 from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.chunk_files import ChunkName
+from nebula.backup.cluster_access import PREFETCHED
 from nebula.backup.continuation import has_last_records
 from nebula.backup.making import choose_catalog, made_at, thin_out
 from nebula.backup.places import BackupDirectory
@@ -34,6 +35,16 @@ class ReadingTests(MemoryCase):
         before(self.old, "fetch", partial(self.log.write, "e"), times=1)
         self.assertEqual((self.back_up().left, len(self.chunks()), self.restored()), (3, 2, ".bcd"))
         self.assertEqual((self.back_up().left, self.verify(), self.restored()), (1, 4, ".bcde"))
+
+    def test_the_first_fetches_are_made_together(self):
+        """If this failed, each partition would cost a round trip, or an early fetch that fails would leave one out."""
+        self.old.add_partitions("t", 2)
+        self.old.log(*T1).write("xyz")
+        sizes = []
+        before(self.old, "_fetch", TimedOut(), lambda tp, _offset, size, *_: sizes.append(size) or tp == T1, times=1)
+        self.back_up()
+        self.assertEqual(sizes[:2], [PREFETCHED] * 2)
+        self.assertEqual((self.restored(), self.new.text(*T1)), ("abcd", "xyz"))
 
     def test_a_partition_without_a_leader(self):
         """If this failed, one partition would stop a backup, lose its earlier copy, or be lacking silently."""

@@ -40,7 +40,7 @@ class ClassicGroupConsumer(GroupConsumer):
         instance: str | None = None,
         **given: Any,
     ) -> None:
-        coordinator = Coordinator(cluster, group, name)
+        coordinator = Coordinator(cluster, group, name, commits=True)
         membership = GroupMembership(cluster, coordinator, topics, assignors, instance)
         self._counts: dict[str, int] | None = None
         """How many partitions each topic has, if this member leads the group."""

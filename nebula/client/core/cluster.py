@@ -6,10 +6,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, TypeVar
 
 from nebula.client.core.apis import CONTROLLED, DESCRIBE_CLUSTER, METADATA
-from nebula.client.core.connection import Connection, NodeResponse
+from nebula.client.core.connection import Connection, NodeResponse, SaslVersions
 from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.network import Address, Environment, Network
 from nebula.client.core.settings import Settings
@@ -87,6 +88,8 @@ class Cluster:
         self._asking: dict[tuple[str, ...] | None, Promise[None]] = {}
         self.met = False
         """Whether any node has ever responded."""
+        self._sasl_versions: SaslVersions | None = None
+        """Those of the latest connection attempt. After a failed one, the next asks for them again."""
         self.may_create: Callable[[str], object] = bool
         """Whether publishing to a missing topic of this name may have the broker create it."""
         self.not_found: dict[str, ClientError] = {}
@@ -110,9 +113,11 @@ class Cluster:
         found = self._connections.get((address, purpose))
         if found is None or found.closed is not None:
             settings = replace(self.settings, client_id=self.member_name) if member else self.settings
-            found = Connection(self.loop, self._network, address, settings, self._late, lambda: self.met)
+            found = Connection(
+                self.loop, self._network, address, settings, self._late, lambda: self.met, self._sasl_versions
+            )
             self._connections[address, purpose] = found
-            found.ready.then(lambda made: self._tried(address, made.error))
+            found.ready.then(partial(self._tried, found))
         return found
 
     def name_process(self, host: str, process: int) -> None:
@@ -127,7 +132,9 @@ class Cluster:
         for key in [key for key in self._connections if key[1] in unused]:
             self._connections.pop(key).close()
 
-    def _tried(self, address: Address, error: BaseException | None) -> None:
+    def _tried(self, connection: Connection, ready: Promise[None]) -> None:
+        address, error = connection.address, ready.error
+        self._sasl_versions = connection.sasl_versions if error is None else None
         if isinstance(error, ClientError):
             self._refused[address] = (self.loop.now + self.settings.retry_max, error)
         else:

@@ -31,7 +31,9 @@ class Coordinator:
     kind = 0, "group", "READ", "GROUP"
     """The coordinator type: its key type in FindCoordinator, its name in messages, and the ACL that it requires."""
 
-    def __init__(self, cluster: Cluster, group: str, user: str = "") -> None:
+    def __init__(self, cluster: Cluster, group: str, user: str = "", commits: bool = False) -> None:
+        """`commits`: the member reads offsets after it has joined, so both of its connections are opened together."""
+        self._commits = commits
         self.cluster = cluster
         self.group = group
         self._user = user
@@ -55,6 +57,8 @@ class Coordinator:
                 what += f": {response['error_message']}" if response.get("error_message") else ""
                 raise self.cluster.refusal(response["error_code"], what, *self.kind[2:], self.group)
             self._address = Address(response["host"], response["port"])
+            if self._commits and purpose == "group":
+                self.cluster.connection(self._address, self._purpose("commit"))
         return self.cluster.connection(self._address, self._purpose(purpose), member=purpose == "group")
 
     def _purpose(self, purpose: str) -> str:

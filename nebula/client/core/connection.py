@@ -30,6 +30,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
+from nebula.levels import LEVEL_FEATURE
 from nebula.model import DecodeError, NebulaError
 from nebula.wire import errors
 from nebula.wire.client import ClientConnection, NotServed
@@ -43,6 +44,8 @@ if the client's own process was stopped; with several, the client reads what has
 
 RENEWED = 0.8
 """The fraction of the session lifetime after which the client reauthenticates."""
+SaslVersions = dict[int, tuple[int, int]]
+"""The lowest and the highest version of each SASL API."""
 
 
 class NodeResponse(NamedTuple):
@@ -75,9 +78,11 @@ class Connection:
         settings: Settings,
         on_late: Callable[[Connection], object] = lambda _connection: None,
         met: Callable[[], bool] = lambda: False,
+        sasl_versions: SaslVersions | None = None,
     ) -> None:
         """`on_late` is called when a request is in flight and the node has been silent for `stall_timeout`,
-        then for twice that, and so on. `met` is whether any node of the cluster has responded before."""
+        then for twice that, and so on. `met` is whether any node of the cluster has responded before.
+        With the `sasl_versions` of an earlier connection, authentication begins without waiting for ApiVersions."""
         self.address = address
         self.closed: ClientError | None = None
         """Why it ended."""
@@ -97,6 +102,8 @@ class Connection:
         self._waits_until = 0.0
         """The time of the first check after a fetch that may wait for long; 0 after another request."""
         self._wire = ClientConnection(settings.client_id, "nebula", __version__)
+        self._wire.served = dict(sasl_versions or {})
+        self._authenticates_at_once = bool(sasl_versions)
         self._waiters: deque[Waiter] = deque()
         self._first = b""
         self._opened = False
@@ -124,6 +131,19 @@ class Connection:
     def features(self) -> dict[str, int]:
         """The levels of the cluster's finalized features when the connection was made; empty before that."""
         return self._wire.features
+
+    @property
+    def sasl_versions(self) -> SaslVersions | None:
+        """The node's versions of the SASL APIs, if their requests may be pipelined.
+
+        Nebula's nodes allow that. The protocol does not promise it for other brokers.
+        Only SCRAM is pipelined, because its first token has no secret.
+        """
+        settings, served = self._settings, self._wire.served
+        is_scram = bool(settings.user) and not settings.token and settings.mechanism.startswith("SCRAM")
+        if not is_scram or LEVEL_FEATURE not in self.features:
+            return None
+        return {api: served[api] for api in (SASL_HANDSHAKE, SASL_AUTHENTICATE) if api in served}
 
     @property
     def in_flight(self) -> int:
@@ -229,6 +249,8 @@ class Connection:
     def opened(self) -> None:
         self._opened = True
         self._link.write(self._wire.hello())
+        if self._authenticates_at_once:
+            self._authenticate()
 
     def received(self, data: bytes) -> None:
         if self.closed is not None:
@@ -288,7 +310,9 @@ class Connection:
             if self._timer is not None:  # the timeout for connecting; from now on the oldest request has the deadline
                 self._timer.cancel()
                 self._timer = None
-            if wanted(self._settings):
+            if self._authenticates_at_once:
+                self._look_later(self._loop.now + self._settings.request_timeout)
+            elif wanted(self._settings):
                 self._authenticate()
             else:
                 self._open_to_calls = True
@@ -311,8 +335,8 @@ class Connection:
     def _authenticate(self) -> None:
         """Authenticate. New requests wait meanwhile; those in flight still get their responses."""
 
-        async def ask(api_key: int, body: dict[str, Any]) -> dict[str, Any]:
-            return (await self.send(api_key, body, self._settings.request_timeout)).body
+        def ask(api_key: int, body: dict[str, Any]) -> Promise[NodeResponse]:
+            return self.send(api_key, body, self._settings.request_timeout)
 
         def done(login: Promise[float]) -> None:
             if self.closed is not None:
@@ -326,7 +350,8 @@ class Connection:
             if login.value():
                 self._login = self._loop.at(self._loop.now + login.value() * RENEWED, self._reauthenticate)
 
-        self._loop.spawn(authenticate(self._settings, self._network.secure, ask)).then(done)
+        is_pipelined = self._authenticates_at_once or bool(self.sasl_versions)
+        self._loop.spawn(authenticate(self._settings, self._network.secure, ask, is_pipelined)).then(done)
 
     def _reauthenticate(self) -> None:
         self._open_to_calls, self.ready = False, self._loop.promise()
@@ -379,8 +404,8 @@ class Connection:
 # SASL authentication, on each new connection and again before a session expires. A mechanism is a generator that yields
 # the tokens to send and receives the broker's replies.
 
-SaslCall = Callable[[int, dict[str, Any]], Awaitable[dict[str, Any]]]
-"""Sends a request and returns the response body."""
+SaslCall = Callable[[int, dict[str, Any]], Awaitable[NodeResponse]]
+"""Sends a request at once."""
 SaslTokens = Generator[bytes, bytes, None]
 MAX_ITERATIONS = 100_000
 """The maximum SCRAM iteration count accepted from a broker. A million iterations take most of a second."""
@@ -393,31 +418,35 @@ def wanted(settings: Settings) -> bool:
     return bool(settings.user or settings.token)
 
 
-async def authenticate(settings: Settings, secure: bool, ask: SaslCall) -> float:
+async def authenticate(settings: Settings, secure: bool, ask: SaslCall, is_pipelined: bool = False) -> float:
     """Authenticate. Return the seconds until reauthentication is needed; 0 for never.
 
+    :param is_pipelined: send the first token without waiting for the broker to accept the mechanism.
     :raises ClientError: the broker refuses.
     """
     mechanism = "OAUTHBEARER" if settings.token else settings.mechanism
     if mechanism in OPEN and not secure:
         raise AuthenticationFailed(f"{mechanism} would send the credentials in plaintext over a connection without TLS")
     tokens = _MECHANISMS.get(mechanism, _unknown)(settings)
-    chosen = await ask(SASL_HANDSHAKE, {"mechanism": mechanism})
+    handshake = ask(SASL_HANDSHAKE, {"mechanism": mechanism})
+    first = ask(SASL_AUTHENTICATE, {"auth_bytes": next(tokens)}) if is_pipelined else None
+    chosen = (await handshake).body
     if chosen["error_code"] == errors.ILLEGAL_SASL_STATE:
         raise AuthenticationDisabled(kafka_code=errors.ILLEGAL_SASL_STATE)
     if chosen["error_code"]:
         there = ", ".join(chosen["mechanisms"]) or "none"
         raise from_kafka(chosen["error_code"], f"the broker does not support {mechanism}; it supports {there}")
-    token, seconds = next(tokens), 0.0
+    pending = first or ask(SASL_AUTHENTICATE, {"auth_bytes": next(tokens)})
     while True:
-        response = await ask(SASL_AUTHENTICATE, {"auth_bytes": token})
+        response = (await pending).body
         if response["error_code"]:
             raise from_kafka(response["error_code"], response["error_message"] or "")
-        seconds = response.get("session_lifetime_ms", 0) / 1000
+        seconds: float = response.get("session_lifetime_ms", 0) / 1000
         try:
             token = tokens.send(bytes(response["auth_bytes"]))
         except StopIteration:
             return seconds
+        pending = ask(SASL_AUTHENTICATE, {"auth_bytes": token})
 
 
 def _scram(settings: Settings) -> SaslTokens:

@@ -227,7 +227,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
     ) -> None:
         """`membership`: that of another kind of group."""
         if membership is None:
-            coordinator = Coordinator(cluster, group, name)
+            coordinator = Coordinator(cluster, group, name, commits=True)
             membership = CoordinatedMembership(cluster, coordinator, topics, assignor, instance)
         self._goal = IdentifiedPartitions()
         """The target assignment."""

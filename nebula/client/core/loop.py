@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Generic, TypeVar
 
@@ -85,6 +85,16 @@ class Loop:
     def spawn(self, coroutine: Coroutine[Any, None, T]) -> Task[T]:
         """Run a coroutine whose result is awaited."""
         return Task(self, coroutine)
+
+    async def gather(self, coroutines: Iterable[Coroutine[Any, None, T]]) -> list[T]:
+        """Run coroutines concurrently, and return their results in order.
+        An error is raised when those before it have ended. The others are then cancelled."""
+        tasks = [self.spawn(each) for each in coroutines]
+        try:
+            return [await task for task in tasks]
+        finally:
+            for task in tasks:
+                task.cancel()
 
     def background(self, coroutine: Coroutine[Any, None, None]) -> Task[None]:
         """Run a coroutine whose result is not awaited."""

@@ -51,13 +51,13 @@ async def list_offsets(
             if tp not in known:
                 by_leader.setdefault(cluster.metadata.leader(tp), []).append(tp)
         lost = by_leader.pop(-1, [])
-        failed: ClientError | None = None
-        for leader, partitions in by_leader.items():
-            failed = (
-                await _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known) or failed
-            )
-        if failed is not None:
-            raise failed
+        asks = [
+            _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known)
+            for leader, partitions in by_leader.items()
+        ]
+        for failed in await cluster.loop.gather(asks):
+            if failed is not None:
+                raise failed
         if lost and not await_topics:
             await _require_topics(cluster, {tp.topic for tp in lost})
         for tp in lost:  # last, so that the other partitions need not wait for these elections
@@ -227,7 +227,8 @@ async def timestamps(
         if leader >= 0:
             by_leader.setdefault(leader, {})[tp] = offset
     found: dict[TopicPartition, int] = {}
-    for leader, left in by_leader.items():
+
+    async def fetch_from(leader: int, left: dict[TopicPartition, int]) -> None:
         budget = BUDGET
         while left and budget > 0 and cluster.loop.now < deadline:
             try:
@@ -242,6 +243,8 @@ async def timestamps(
             found.update((tp, when) for tp, when in times.items() if when >= 0)
             left = {tp: offset for tp, offset in left.items() if tp not in times}
             budget -= size
+
+    await cluster.loop.gather([fetch_from(leader, left) for leader, left in by_leader.items()])
     return found
 
 

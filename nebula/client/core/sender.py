@@ -100,6 +100,8 @@ class Sender:
         if batch is None:
             return min(wake, ready_at)
         connection = self._leader(queue)
+        if connection is None and self._numbered and self._transactions is None and self._identity.given is None:
+            self._identity.ask()  # while the connection is being made
         if connection is None or (queue.sent and queue.node is not connection):
             return wake
         if connection.muted_until > now:
