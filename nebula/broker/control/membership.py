@@ -154,7 +154,7 @@ class ClusterMembership(NodeService, ReplicaListener):
         if self._stopped:
             return
         self.view.met(voter)
-        self._host.replicas.peer_disks.update(name, bool(hello.get("full", False)))
+        self._host.peer_disks.update(name, bool(hello.get("full", False)))
         try:
             self._try_formation()
         except OSError as error:  # the node's identity is not durable (durability rule 3)

@@ -360,7 +360,7 @@ class AttachedReplicas:
         None if it must not be attached."""
         raft = replica.raft
         topic = self.topic(replica.tp.topic) if replica.tp is not None else FastPathTopic()
-        if topic.configs is None or replica.is_strict or self._replicas.peer_disks.blocking(replica):
+        if topic.configs is None or replica.is_strict or self._drain.peer_disks.blocking(replica):
             return None
         if (
             lead.target is not None

@@ -35,6 +35,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
+from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.native.boundary import DeferredEntries
 from nebula.storage import CorruptLog
@@ -90,6 +91,7 @@ class Drain:
         self,
         environment: ReplicaEnvironment,
         ballots: Ballots,
+        peer_disks: PeerDisks,
         failed: Callable[[BaseException], None],
         broken: Callable[[Replica, NebulaError], None],
         step_down_after_pause: Callable[[], object],
@@ -116,6 +118,7 @@ class Drain:
         self.send = environment.peers.send
         self.clock = environment.clock
         self.space = environment.space
+        self.peer_disks = peer_disks
         self.catch_up = environment.catch_up
         self.read_ahead = environment.read_ahead
         self.level = environment.level

@@ -16,6 +16,7 @@ from nebula.broker.replicas.confirmation import DormantReads, UnconfirmedLeaders
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
+from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
@@ -64,16 +65,18 @@ class ReplicaHost:
         self.level = environment.level
         """The cluster level, which determines the format of replicas' files.
         The owner of the cluster state keeps it current."""
+        self.presence = Presence(environment.peers, environment.clock, settings)
+        self.peer_disks = PeerDisks(me, self.presence, self._detach_refusing_leaders)
         self.drain = Drain(
             environment,
             self.ballots,
+            self.peer_disks,
             failed,
             self._broken,
             lambda: self.replicas.step_down_after_pause(),
             lambda group: self.replicas.find_chain(group),
             lambda: self.replicas.write_marks(),
         )
-        self.presence = Presence(environment.peers, environment.clock, settings)
         self.replicas = Replicas(
             me,
             environment,
@@ -159,6 +162,12 @@ class ReplicaHost:
         """
         if not self.presence.hears(name):
             self.died(name)
+
+    def _detach_refusing_leaders(self) -> None:
+        """Take the leaders off the fast path whose followers lack disk space, because only Python refuses batches."""
+        for replica in map(self.replicas.groups.get, self.replicas.leading):
+            if replica is not None and self.peer_disks.blocking(replica):
+                self.drain.detach(replica)
 
     def _broken(self, replica: Replica, error: NebulaError) -> None:
         self.replicas.give_up(replica, error)

@@ -24,7 +24,6 @@ from nebula.broker.replicas.catch_up import CatchUpReads
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.environment import StateMachine
 from nebula.broker.replicas.members import Members
-from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
@@ -100,7 +99,6 @@ class Replica(ReplicaState):
         raft: RaftNode,
         log: NebulaLog,
         drain: Drain,
-        peer_disks: PeerDisks,
         listener: ReplicaListener | None = None,
         tp: TopicPartition | None = None,
     ) -> None:
@@ -116,7 +114,7 @@ class Replica(ReplicaState):
         """Whether more is pending than appends and commits, so that the end of a sync round needs a
         pass of the drain."""
         self.members = Members(raft, self.refresh, self.wake, self.touch, drain.clock)
-        self.appends = Appends(self, drain, peer_disks)
+        self.appends = Appends(self, drain)
         self.append, self.append_then = self.appends.append, self.appends.append_then
         """Bound methods, to save a call: every write goes through them."""
         self.start_agreement = LogStartAgreement()
@@ -664,10 +662,10 @@ class Replica(ReplicaState):
 class Appends:
     """Accepts clients' batches on the leader, and acknowledges each when it is committed."""
 
-    def __init__(self, replica: Replica, drain: Drain, peer_disks: PeerDisks) -> None:
+    def __init__(self, replica: Replica, drain: Drain) -> None:
         self._replica = replica
         self._drain = drain
-        self._peer_disks = peer_disks
+        self._peer_disks = drain.peer_disks
         self._waiters = CommitWaiters()
         self.strict = StrictWaiters()
 

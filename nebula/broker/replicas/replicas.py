@@ -20,7 +20,6 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.log_checkpoints import CHECKPOINT_BYTES, LogCheckpoints
-from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
@@ -97,7 +96,6 @@ class Replicas(ReplicaListener):
         self._removal = FileRemoval(self._files, ballots, environment.clock)
         self._drain = drain
         self._presence = presence
-        self.peer_disks = PeerDisks(me, presence, self._detach_refusing_leaders)
         self._rng = environment.rng
         self._clock = environment.clock
         self._stirred = environment.stirred
@@ -192,7 +190,7 @@ class Replicas(ReplicaListener):
                 ),
             )
         try:
-            replica = Replica(group, name, raft, log, self._drain, self.peer_disks, self, tp)
+            replica = Replica(group, name, raft, log, self._drain, self, tp)
         except CorruptLog:  # it reads older batches than the log's recovery does
             self._repair_unopened(group, name, log)
             raise
@@ -429,12 +427,6 @@ class Replicas(ReplicaListener):
     def disk_full(self) -> bool:
         """Whether the disk is full, so that this node's replicas accept no records."""
         return self._drain.space.full
-
-    def _detach_refusing_leaders(self) -> None:
-        """Take the leaders off the fast path whose followers lack disk space, because only Python refuses batches."""
-        for replica in map(self.groups.get, self.leading):
-            if replica is not None and self.peer_disks.blocking(replica):
-                self._drain.detach(replica)
 
     @property
     def crowded(self) -> bool:

@@ -26,7 +26,7 @@ class RefusalTests(SynchronousTestCase):
         for follower in N2, N3:
             self.node.hear(follower, m.AppendReply(1, Position(1, 0), 0))
         self.node.run()
-        self.disks = self.node.replicas.peer_disks
+        self.disks = self.node.peer_disks
 
     def fill(self, *names):
         for name in names:
