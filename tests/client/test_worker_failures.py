@@ -1,15 +1,19 @@
 """Failing handlers of the blocking client, against a real broker: threads, logs, ACLs and the test clock."""
 
+import subprocess
+import sys
 import threading
 from contextvars import ContextVar
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client import Acl, Retry
+from nebula.client import Acl, NebulaClient, Retry
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
+from tests.support.tiers import in_tier
+from tests.system.upgrades.releases import RELEASES
 
 TIER = "gate"
 
@@ -81,6 +85,29 @@ class ThreadTests(WorkerCase):
         self.start(self.client, call_the_bank, time_limit=0.5, tries=1)
         letter = next(self.broker.client(topic_wait=PATIENCE).consume("in-dead", timeout=PATIENCE))
         self.assertIn(b"in call_the_bank", dict(letter.headers)["dead.traceback"])
+
+
+@in_tier("full")
+class ReleasedBrokerTests(WorkerCase):
+    def test_long_retries(self):
+        """If this failed, `retry_for` would not work until all nodes are upgraded."""
+        source = "import sys, nebula.testing\nwith nebula.testing.Broker() as b: print(b.bootstrap); sys.stdin.read()"
+        folder = Path(self.mktemp())
+        folder.mkdir()
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "cwd": folder}
+        broker = subprocess.Popen([sys.executable, "-uc", source], env=RELEASES[-1].environ(), **pipes)
+        client = self.enterContext(NebulaClient(self.enterContext(broker).stdout.readline().strip()))
+        client.publish("in", None, "v")
+
+        def handle(job):
+            seen.append(job)
+            if len(seen) < 8:
+                raise OSError
+
+        seen = []
+        self.start(client, handle, retry_for=3600, max_pause=0.01)
+        eventually("the job has finished", lambda: len(seen) == 8)
+        self.assertEqual(len(list(client.consume("retry.g", until_end=True))), 7)
 
 
 class PermissionTests(WorkerCase):

@@ -6,7 +6,7 @@ failing   A tenth of the jobs always fail. No healthy job may wait for more than
 outage    A dependency is down for ten minutes. All jobs must run afterwards, and another queue must not be delayed.
 crashes   Twenty jobs kill their workers. Exactly those must become dead letters.
 
-The exit status is 1 if a goal is missed.
+The exit status is 1 if a goal is missed. `tests.client.long_outage` has the outage with 100,000 jobs.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ MAX_WAIT_S = 0.5
 OUTAGE_S = 600.0
 POISON_JOBS = 20
 BATCH = 1000
+JOBS = {"failing": 800, "outage": 7000, "crashes": 100_000}
 
 
 class CountingWorker(JobWorker):
@@ -51,6 +52,7 @@ class MeasuredCluster(JobCluster):
     """A cluster whose workers call `run` with `options`, and whose jobs take `job_s` seconds."""
 
     partitions = (3,)
+    retention_check_s = 300.0
 
     def __init__(self, nodes, job_s, **options):
         super().__init__(size=nodes)
@@ -90,8 +92,10 @@ def failing(jobs, nodes, **options):
 
 
 def outage(jobs, nodes, pause=60.0):
-    """Two workers serve both queues. One job for the other queue arrives every two seconds."""
+    """Two workers serve both queues. One job for the other queue arrives every two seconds.
+    The windows are small, so that a few thousand waiting jobs would fill them."""
     with (cluster := MeasuredCluster(nodes, 0.0, retry_for=6 * 3600, pause=pause)).running():
+        cluster.do(cluster.admin.alter_group_configs(MAILS, {"share.partition.max.record.locks": 500}))
         for _ in range(2):
             CountingWorker(cluster, 100)
         cluster.run_for(3.0)
@@ -123,9 +127,9 @@ def crashes(jobs, nodes):
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("check", choices=("failing", "outage", "crashes"))
-    parser.add_argument("--jobs", type=int, help="by default 800 for `failing`, otherwise 100,000")
+    parser.add_argument("--jobs", type=int, help=f"by default {JOBS}")
     parser.add_argument("--nodes", type=int, default=3)
     given = parser.parse_args()
-    is_met, found = globals()[given.check](given.jobs or (800 if given.check == "failing" else 100_000), given.nodes)
+    is_met, found = globals()[given.check](given.jobs or JOBS[given.check], given.nodes)
     print("the goal is met:" if is_met else "THE GOAL IS MISSED:", found)
     sys.exit(not is_met)

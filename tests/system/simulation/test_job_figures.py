@@ -18,7 +18,7 @@ class FigureTests(SynchronousTestCase):
 
     def test_a_dependency_is_down_for_ten_minutes(self):
         """If this failed, an outage would make dead letters, fill a partition's window, or delay another queue."""
-        self.assertTrue(*outage(7000, 1))
+        self.assertTrue(*outage(2500, 1))
 
     def test_jobs_that_kill_their_workers(self):
         """If this failed, a job would become a dead letter for the crash of another, or crash workers for ever."""

@@ -91,6 +91,9 @@ class SimulatedCluster:
     """If it is set, the further nodes are the second workers of these first ones.
     Here they too have addresses and disks of their own."""
 
+    retention_check_s = 1.0
+    """The nodes also scrub their logs this often."""
+
     def __init__(self, seed: int, size: int = 3, late: str = "") -> None:
         """`late` is a node that is not there when the cluster is born."""
         self.seed = seed
@@ -138,7 +141,7 @@ class SimulatedCluster:
             data_dir=DATA,
             offsets_partitions=1,
             group_initial_delay=0.0,
-            retention_check=1.0,
+            retention_check=self.retention_check_s,
             leader_return=2.0,
             auto_create=False,
             rack=self.racks[int(machine_of(name)[1:]) % len(self.racks)],
