@@ -29,13 +29,14 @@ class ServiceTests(SynchronousTestCase):
         command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", str(SERVICE)]
         done = subprocess.run(command, capture_output=True, text=True, timeout=600)
         self.assertEqual(done.returncode, 0, done.stdout[-5000:] + done.stderr[-2000:])
-        self.assertIn("5 passed", done.stdout)
+        self.assertIn("6 passed", done.stdout)
 
     def test_sigterm(self) -> None:
         """If this failed, a deployment would leave members in their groups, or records uncommitted."""
         broker = self.enterContext(Broker())
         listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         environ = {**os.environ, "NEBULA_BROKERS": broker.bootstrap, "NEBULA_REGISTRY": broker.registry_url}
+        environ["SHOP_DATABASE"] = self.mktemp()
         command = [sys.executable, "-m", "uvicorn", "--app-dir", str(SERVICE), "--factory", "shop:create_app"]
         server = subprocess.Popen(
             [*command, "--fd", str(listener.fileno())],
