@@ -16,7 +16,7 @@ from collections import Counter
 from nebula.client.aio import Client
 from nebula.testing import Broker
 
-OUTAGE_S, PAUSE_S = 600, 300
+OUTAGE_S, PAUSE_S, STEP_S = 600, 300, 30
 STALLED_S = 120
 
 
@@ -47,23 +47,20 @@ async def play(broker, jobs):
     outage = Outage()
     async with Client(broker.bootstrap) as client:
 
-        async def all_wait():
-            has_failed = outage.failures >= jobs * (1 + outage.advanced_s // PAUSE_S)
-            return has_failed and [each.pending for each in await client.schedules()] == [jobs]
-
-        async def all_done():
-            return len(outage.done) == jobs
+        async def is_settled():
+            """Whether each job has finished, or waits for its retry."""
+            return sum(each.pending or 0 for each in await client.schedules()) + len(outage.done) >= jobs
 
         await client.publish_many("jobs", [(str(number), "save") for number in range(jobs)])
         options = {"protocol": "share", "concurrency": 500, "retry_for": 6 * 3600, "pause": PAUSE_S}
         worker = asyncio.create_task(client.run(outage.handle, "jobs", group="savers", **options))
-        while outage.advanced_s < OUTAGE_S:
-            await outage.wait_until(all_wait)
-            print(f"after {outage.advanced_s} s: {outage.failures} failures, and {jobs} jobs wait", flush=True)
-            outage.advanced_s += PAUSE_S
-            client._clock_ahead_ms += PAUSE_S * 1000
-            await asyncio.to_thread(broker.advance, seconds=PAUSE_S)
-        await outage.wait_until(all_done)
+        await outage.wait_until(is_settled)
+        while len(outage.done) < jobs and outage.advanced_s <= OUTAGE_S + PAUSE_S:
+            outage.advanced_s += STEP_S
+            client._clock_ahead_ms += STEP_S * 1000
+            await asyncio.to_thread(broker.advance, seconds=STEP_S)
+            await outage.wait_until(is_settled)
+            print(f"after {outage.advanced_s} s: {outage.failures} failures, {len(outage.done)} finished", flush=True)
     await worker
     return outage
 
