@@ -504,7 +504,7 @@ def _unreached(name: str, why: ClientError) -> Finding:
             "Clients must trust that CA too."
         )
         return Finding("bad", "address", name, f"{text}. This command does not trust its certificate", do)
-    if "has not caught up" in text:
+    if _waits_for_quorum(why):
         return Finding(
             "bad",
             "ready",

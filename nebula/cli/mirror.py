@@ -15,13 +15,13 @@ from typing import Any
 
 import click
 
+from nebula.broker.mirrors.comparison import obstacle_details
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show, show_one, table
 from nebula.cli.schedules import promotion_state, reconcile_and_report
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
-from nebula.cluster.mirrors import NOT_FENCED
 from nebula.errors.client import ClientError, InvalidRequest
 from nebula.errors.words import join_names
 from nebula.platforms import POSIX
@@ -400,7 +400,7 @@ class SourceFence(AbstractContextManager["SourceFence"]):
     def extend(self, mirror: dict[str, Any]) -> None:
         """Fence the mirror's topics, unless they all are fenced."""
         topics = {row["topic"] for row in mirror["partitions"]}
-        is_reopened = any(each.startswith(NOT_FENCED) for each in mirror["obstacles"])
+        is_reopened = any(each["kind"] == "fence" for each in obstacle_details(mirror))
         if self._is_wanted and (is_reopened or not topics <= self.topics):
             self.topics |= topics
             try:
@@ -509,7 +509,7 @@ def _promote_when_ready(
     if _mirrors(client, name)[0]["state"] == "promoted":
         return found
     why = printable("; ".join(found["obstacles"])) or "the last check has not finished"
-    has_kinds = any(each.endswith("]") for each in found["obstacles"])
+    has_kinds = any(each["is_acceptable"] for each in obstacle_details(found))
     advice = (
         "accept an obstacle with --accept and the kind in its brackets" if has_kinds else "skip all checks with --now"
     )

@@ -23,7 +23,7 @@ MIRROR = "nebula.mirror"
 PROMOTED = "nebula.mirror.promoted"
 """The config of a promoted topic. Its value is the id of the cluster that it has followed."""
 NOT_FENCED = "not fenced at the source"
-"""The beginning of the obstacle after which `nebula mirror promote --fence` sets the fence again."""
+"""The text of the obstacle `fence`. The commands of earlier releases recognize it by these words."""
 
 
 def mirror_origin(configs: Mapping[str, str]) -> tuple[str, str]:

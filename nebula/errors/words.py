@@ -30,6 +30,7 @@ MAKE_DISK_SPACE = (
 )
 ABORT_TRANSACTION = "Find it with `nebula txn list`. `nebula txn abort` ends it, and discards its records."
 NO_QUORUM_LEFT = "so no quorum is left"
+"""Part of the protocol: `nebula doctor` of every release finds it in the error message of DescribeCluster."""
 RESCUE_RECORDS = (
     "Put an old disk back if you have one. Otherwise copy the surviving records with `nebula log rescue`: "
     "see docs/recovery.md."

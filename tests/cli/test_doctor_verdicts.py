@@ -160,7 +160,14 @@ class NodeTests(DoctorCase):
 
     def test_a_node_that_clients_cannot_reach(self):
         """If this failed, a wrong advertised address would pass."""
-        for error, check in ((ServerError("it has not caught up"), "ready n3"), (ConnectionRefused(), "address n3")):
+        late = TimedOut()
+        late.__cause__ = ControllerUnavailable("any words")
+        for error, check in (
+            (late, "ready n3"),
+            (late.__cause__, "ready n3"),
+            (ServerError("it has not caught up"), "address n3"),
+            (ConnectionRefused(), "address n3"),
+        ):
             self.unreachable[3] = error
             self.assert_findings(10, {"cluster": "warn", check: "bad"})
         self.expect(10, "doctor", "n3 needs attention", "--advertise")

@@ -220,7 +220,11 @@ class FenceTests(MirrorCase):
 
     def test_new_and_reopened_topics_are_fenced(self):
         """If this failed, a topic of the source would stay open."""
-        for change in ({"partitions": [row(), row("new")]}, {"obstacles": ["it lags", f"{NOT_FENCED}: orders"]}):
+        for change in (
+            {"partitions": [row(), row("new")]},
+            {"obstacles": ["it lags", f"{NOT_FENCED}: orders"]},
+            {"obstacle_details": [{"kind": "fence", "text": "any words", "is_acceptable": False}]},
+        ):
             self.effects["promote"] = change
             self.assertEqual(self.steps_of(0, "promote old --fence"), "fence, promote, fence, promote again")
 

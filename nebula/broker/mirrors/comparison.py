@@ -3,20 +3,21 @@ and what the operator has accepted."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Hashable, Iterable
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, get_args
+from itertools import zip_longest
+from typing import Any, Literal, NamedTuple, get_args
 
-from nebula.broker.mirrors.types import MirrorRefused
-from nebula.cluster.mirrors import MirrorLosses
+from nebula.broker.mirrors.types import MirrorRefused, ObstacleStatus
+from nebula.cluster.mirrors import NOT_FENCED, MirrorLosses
 from nebula.errors.words import format_count, join_names
 from nebula.model import TopicPartition
 
 DifferenceKind = Literal["topics", "stopped", "failing", "starts", "losses", "configs", "offsets"]
 ActivityKind = Literal["lag", "producers", "commits", "members"]
 """The obstacles that a source in use always has."""
-ObstacleKind = DifferenceKind | ActivityKind | Literal["records", "checking", "error"]
-"""The last three cannot be accepted."""
+ObstacleKind = DifferenceKind | ActivityKind | Literal["records", "checking", "fence", "error"]
+"""The last four cannot be accepted."""
 ACTIVITY: tuple[str, ...] = get_args(ActivityKind)
 ACCEPTABLE: tuple[str, ...] = (*get_args(DifferenceKind), *ACTIVITY)
 LASTING = ("topics", "starts", "configs")
@@ -95,18 +96,23 @@ class Comparison:
 
     def blocking(self, accepted: Collection[str] = ()) -> list[str]:
         """The lines of the obstacles that are not accepted."""
+        return [each["text"] for each in self.blocking_details(accepted)]
+
+    def blocking_details(self, accepted: Collection[str] = ()) -> list[ObstacleStatus]:
+        """The same lines, with their kinds."""
         return _lines(each for each in self.obstacles if not each.is_among(accepted))
 
     def report(self, accepted: Collection[str]) -> list[str]:
         """The lines that say what was compared, accepted and left out."""
+        accepted_lines = _lines(each for each in self.obstacles if each.is_among(accepted))
         return [
             *(f"compared: {line}" for line in self.compared),
-            *(f"accepted: {line}" for line in _lines(each for each in self.obstacles if each.is_among(accepted))),
+            *(f"accepted: {line['text']}" for line in accepted_lines),
             *(f"note: {line}" for line in limited(self.notes, "note")),
         ]
 
 
-def _lines(obstacles: Iterable[Obstacle]) -> list[str]:
+def _lines(obstacles: Iterable[Obstacle]) -> list[ObstacleStatus]:
     details: dict[tuple[str, str], list[str]] = {}
     for each in obstacles:
         details.setdefault((each.kind, each.text), []).extend([each.detail] if each.detail else [])
@@ -114,7 +120,25 @@ def _lines(obstacles: Iterable[Obstacle]) -> list[str]:
         text + (f": {some(names)}" if names else "") + (f" [{kind}]" if kind in ACCEPTABLE else "")
         for (kind, text), names in details.items()
     ]
-    return limited(lines, "obstacle")
+    kinds = [kind for kind, _text in details][:MAX_LINES]
+    return [obstacle_status(kind, line) for kind, line in zip_longest(kinds, limited(lines, "obstacle"), fillvalue="")]
+
+
+def obstacle_status(kind: str, text: str) -> ObstacleStatus:
+    return {"kind": kind, "text": text, "is_acceptable": kind in ACCEPTABLE}
+
+
+def obstacle_details(status: Mapping[str, Any]) -> list[ObstacleStatus]:
+    """The obstacles in a mirror's status. Nodes below level 8 send only the lines, whose wording shows the kind."""
+    if "obstacle_details" in status:
+        return list(status["obstacle_details"])
+
+    def kind_of(line: str) -> str:
+        if line.startswith(NOT_FENCED):
+            return "fence"
+        return next((kind for kind in ACCEPTABLE if line.endswith(f"[{kind}]")), "")
+
+    return [obstacle_status(kind_of(line), line) for line in status["obstacles"]]
 
 
 STILL_S = 5.0

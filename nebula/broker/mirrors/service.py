@@ -40,7 +40,14 @@ from nebula.broker.mirrors.calls import (
     request_promotion,
     request_promotion_accepting,
 )
-from nebula.broker.mirrors.comparison import ACCEPTABLE, LASTING, NEEDS_FENCE, Comparison, some
+from nebula.broker.mirrors.comparison import (
+    ACCEPTABLE,
+    LASTING,
+    NEEDS_FENCE,
+    Comparison,
+    obstacle_details,
+    some,
+)
 from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.mirrors.polled_jobs import PolledJobs
 from nebula.broker.mirrors.promotion import PromotionFinisher, hold_commands
@@ -322,8 +329,8 @@ class Mirrors(NodeService):
         """Promote a mirror without its source.
         The promotion keeps the differences and losses that are known, and the notes on what was left out."""
         statuses = [each for each in await self.status() if each["name"] == name]
-        kinds = tuple(f"[{kind}]" for kind in LASTING)
-        notes = [f"accepted: {line}" for each in statuses for line in each["obstacles"] if line.endswith(kinds)]
+        obstacles = [obstacle for each in statuses for obstacle in each["obstacle_details"]]
+        notes = [f"accepted: {each['text']}" for each in obstacles if each["kind"] in LASTING]
         notes += [f"note: {note}" for each in statuses for note in each["notes"]]
         found = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
         state = self._cluster.state
@@ -563,9 +570,10 @@ class Mirrors(NodeService):
         is_active = mirror.name in state.mirrors.active
         rows = self._all_rows(mirror.name, reports)
         unknown = _not_synchronized("the controller does not respond" if is_active else "")
-        synchronization: SynchronizationStatus = unknown | next(
-            (each["synchronization"] for each in reports if is_active and each["synchronization"]), unknown
-        )
+        reported = next((each["synchronization"] for each in reports if is_active and each["synchronization"]), unknown)
+        synchronization: SynchronizationStatus = unknown | reported
+        if "obstacles" in reported:
+            synchronization["obstacle_details"] = obstacle_details(reported)
         # Topics that the source has and the mirror has not created are not among the rows.
         is_examined = synchronization["contact_seconds"] is not None and not synchronization["error"]
         if not is_active:
@@ -667,6 +675,7 @@ def _not_synchronized(error: str) -> SynchronizationStatus:
         "unmirrored_topics": 0,
         "notes": [],
         "obstacles": [error] if error else [],
+        "obstacle_details": [obstacle_status("error", error)] if error else [],
         "report": [],
     }
 

@@ -106,12 +106,14 @@ class MirrorSynchronizer:
         return self._mirror == self._to_promote and self._clock.seconds() < self._promote_until
 
     def status(self) -> SynchronizationStatus:
+        obstacles = self._latest.blocking_details(self._accepted if self._is_promoting else ())
         return {
             "contact_seconds": None if self._contact_at is None else round(self._clock.seconds() - self._contact_at, 1),
             "error": self.error,
             "unmirrored_topics": len(self.left_out) + len(self._promoted),
             "notes": limited(self._latest.notes, "note"),
-            "obstacles": self._latest.blocking(self._accepted if self._is_promoting else ()),
+            "obstacles": [each["text"] for each in obstacles],
+            "obstacle_details": obstacles,
             "report": self._latest.report(()),
         }
 
@@ -147,7 +149,7 @@ class MirrorSynchronizer:
             self.succeeded_at = self._clock.seconds()
             if self._is_promoting and NEEDS_FENCE in self._accepted and not found.blocking(self._accepted):
                 for topic in await unfenced_topics(self._client, [*self._topic_copy.configs]):  # as the last check
-                    found.add("checking", NOT_FENCED, topic)
+                    found.add("fence", NOT_FENCED, topic)
             if found.is_complete and self._is_promoting and not found.blocking(self._accepted):
                 self._latest = found
                 await self._promote(found)
@@ -262,7 +264,7 @@ class MirrorSynchronizer:
         while True:
             latest = await self._next_comparison()
             kinds = {each.kind for each in latest.obstacles if not each.is_among(accepted)}
-            may_pass = "checking" in kinds or (kinds and kinds <= {*ACTIVITY, "failing"})
+            may_pass = kinds & {"checking", "fence"} or (kinds and kinds <= {*ACTIVITY, "failing"})
             if not may_pass or self._clock.seconds() >= until:
                 break
         found = Comparison(latest.began_at, True, [*latest.compared], [*latest.obstacles], latest.notes)

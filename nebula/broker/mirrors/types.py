@@ -34,6 +34,14 @@ class MirroredPartitionStatus(TypedDict):
     reason: Annotated[str, "why it is failing or stopped; otherwise empty"]
 
 
+class ObstacleStatus(TypedDict):
+    """One line of a mirror's obstacles."""
+
+    kind: Annotated[str, "its kind, such as `lag`, `offsets` or `fence`; empty if it is unknown"]
+    text: Annotated[str, "the line"]
+    is_acceptable: Annotated[bool, "whether `--accept` takes its kind"]
+
+
 class SynchronizationStatus(TypedDict):
     """The outcome of the latest copy of topics, configs, groups and ACLs."""
 
@@ -42,6 +50,7 @@ class SynchronizationStatus(TypedDict):
     unmirrored_topics: Annotated[int, "the number of topics that match the pattern, and are not copied"]
     notes: Annotated[list[str], "topics, configs, groups and users that were not copied"]
     obstacles: Annotated[list[str], "the conditions that a planned promotion would wait for"]
+    obstacle_details: Annotated[list[ObstacleStatus], "the same conditions, with their kinds"]
     report: Annotated[list[str], "what was compared, accepted and left out; for a promoted mirror, by its promotion"]
 
 

@@ -8,11 +8,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors import sources
 from nebula.broker.mirrors.compaction_changes import CLOSE_S, CompactionChanges, PossibleLosses
-from nebula.broker.mirrors.comparison import STILL_S, Comparison, Stillness
+from nebula.broker.mirrors.comparison import MAX_LINES, STILL_S, Comparison, Stillness, obstacle_details
 from nebula.broker.mirrors.log_comparison import FRESH_S, LogComparison
 from nebula.broker.mirrors.polled_jobs import LEASE_S, MAX_JOBS, WAIT_S, PolledJobs
 from nebula.broker.mirrors.requests import parse_mirror_request
 from nebula.broker.mirrors.types import LocalLog, MirrorRefused
+from nebula.cluster.mirrors import NOT_FENCED
 from tests.broker.mirrors.manual_mirror import ORDERS, Source, SourceCore
 
 TIER = "quick"
@@ -24,6 +25,19 @@ class ObstacleTests(SynchronousTestCase):
         accepts = ('["records"]', '["checking"]', '["lag", "error:x"]', '{"lag": 1}', "[" + '"lag",' * 1000 + '"lag"]')
         for text in ("", "[]", "{}", *(f'{{"name": "old", "accept": {each}}}' for each in accepts)):
             self.assertRaises(MirrorRefused, parse_mirror_request, text)
+
+    def test_each_line_has_its_kind(self):
+        """If this failed, a command would not set a fence again, or would advise --accept in vain."""
+        found = Comparison(0.0, True)
+        found.add("lag", "it lags", "orders")
+        found.add("fence", NOT_FENCED, "orders")
+        for status in ({"obstacle_details": found.blocking_details()}, {"obstacles": found.blocking()}):
+            kinds = [(each["kind"], each["is_acceptable"]) for each in obstacle_details(status)]
+            self.assertEqual(kinds, [("lag", True), ("fence", False)])
+        for number in range(MAX_LINES):
+            found.add("configs", f"config {number} differs")
+        last = {"kind": "", "text": "and 2 more obstacles", "is_acceptable": False}
+        self.assertEqual(found.blocking_details()[MAX_LINES:], [last])
 
     def test_stillness_counts_until_a_round_begins(self):
         """If this failed, a slow round would count as time in which the source stood still."""

@@ -44,6 +44,7 @@ MIRROR: dict[str, Any] = {
     "error": "no broker responds",
     "notes": ["user alice has to be created with `nebula user add`"],
     "obstacles": ["orders-0 lags by 100,000 offsets"],
+    "obstacle_details": [{"kind": "lag", "text": "orders-0 lags by 100,000 offsets", "is_acceptable": True}],
     "report": ["compared: 2 offsets of 1 group"],
     "lag_records": 100_000,
     "lag_known": True,
