@@ -10,7 +10,7 @@ from nebula import wire
 from nebula.client.core.apis import BY_TOPIC_ID, FETCH
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipResult
-from nebula.cluster.groups.assigned.group import committing_member, may_commit
+from nebula.cluster.groups.assigned.commits import committing_member, may_commit
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat, TopicIdPartition
 from nebula.cluster.groups.group_error import OnSaved
 from nebula.wire import errors

@@ -14,8 +14,8 @@ from nebula.cluster.groups.consumer import (
     ConsumerGroup,
     ConsumerGroupSettings,
     ConsumerHeartbeat,
-    Goals,
     PartitionAssignment,
+    TargetAssignment,
     TopicIdPartition,
 )
 from nebula.cluster.groups.group_error import OnSaved
@@ -41,7 +41,7 @@ class Coordinator:
         self.at_once = True
         self.in_flight: list[tuple[Batch, Callable[[int], None]]] = []
         """Batches that are not committed yet, if they are not `at_once`."""
-        self.beside: list[tuple[PartitionAssignment, Callable[[Goals], None]]] | None = None
+        self.beside: list[tuple[PartitionAssignment, Callable[[TargetAssignment], None]]] | None = None
         """Assignments that are computed beside the reactor; None: they are computed at once."""
         self.refuses = 0
         """An error code for the next batches."""
@@ -66,7 +66,7 @@ class Coordinator:
     def configured(self, group: str, settings: ConsumerGroupSettings) -> ConsumerGroupSettings:
         return settings
 
-    def assign(self, task: PartitionAssignment, then: Callable[[Goals], None]) -> None:
+    def assign(self, task: PartitionAssignment, then: Callable[[TargetAssignment], None]) -> None:
         if self.beside is None:
             then(task.run())
         else:

@@ -7,7 +7,7 @@ from typing import Any
 
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import MembershipResult
-from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
+from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
 from nebula.cluster.groups.consumer import CONSUMER_RECORDS, ConsumerGroupSettings, RecordKind
 from nebula.cluster.wrapping import latest_counter
 from nebula.wire import errors
@@ -50,7 +50,7 @@ class RebalanceTests(ConsumerStory):
     def test_the_group_epoch_wraps(self):
         """If this failed, a group would stop after 2^31 joins and leaves, or accept a commit of a former owner."""
         last = 2**31 - 1
-        self.group.epoch = self.group.goal_epoch = last - 1
+        self.group.epoch = self.group.assignment_epoch = last - 1
         self.assertEqual([self.join(name).epoch for name in "ab"], [last, last])
         self.assertEqual(self.group.state, "Assigning")
         self.later(2)
@@ -289,10 +289,13 @@ class LogTests(ConsumerStory):
         before, size = self.group, self.host.nbytes
         self.host.nbytes = 0
         self.restart()
-        self.assertEqual((self.group.epoch, self.group.goal_epoch, self.group.goals), (3, 3, before.goals))
+        self.assertEqual(
+            (self.group.epoch, self.group.assignment_epoch, self.group.target_assignment),
+            (3, 3, before.target_assignment),
+        )
         self.assertEqual((self.group.topics_hash, self.host.nbytes), (before.topics_hash, size))
         for old, new in zip(before.roster, self.group.roster, strict=True):
-            self.assertEqual((new.said, new.assigned, new.revoking), (old.said, old.assigned, old.revoking))
+            self.assertEqual((new.metadata, new.assigned, new.revoking), (old.metadata, old.assigned, old.revoking))
             self.assertEqual((new.epoch, new.previous_epoch, new.state), (old.epoch, old.previous_epoch, old.state))
         self.assertEqual(self.beat("b", 3).assigned, (), "the first has not given them up")
         self.beat("a", 2, owned=frozenset(FIRST))
@@ -305,7 +308,7 @@ class LogTests(ConsumerStory):
         kinds = {
             found[1].kind for key in self.host.records() if (found := CONSUMER_RECORDS.decode_key(key)) is not None
         }
-        self.assertEqual(kinds, {RecordKind.GROUP, RecordKind.GOAL})
+        self.assertEqual(kinds, {RecordKind.GROUP, RecordKind.TARGET})
 
     def test_an_assignment_that_is_out_of_date(self) -> None:
         """Broken: a member that left meanwhile is given partitions that nobody reads then."""
@@ -315,7 +318,7 @@ class LogTests(ConsumerStory):
         (task, then), *others = self.host.beside
         self.assertEqual((len(task.members), others), (1, []))
         then(task.run())
-        self.assertEqual(self.group.goal_epoch, 1)
+        self.assertEqual(self.group.assignment_epoch, 1)
         self.later(0)
         task, then = self.host.beside[1]
         then(task.run())

@@ -32,7 +32,7 @@ class ExpiryTests(Story):
     def test_a_simple_consumer(self) -> None:
         """If this failed, a simple consumer would lose offsets that it still commits, or keep all of them for ever."""
         self.assertEqual(self.gone(), {("read", 0), ("left", 0)})
-        self.group.offsets.flying["read", 0] += 1
+        self.group.offsets.in_flight["read", 0] += 1
         self.assertEqual(self.gone(), {("left", 0)})
 
     def test_with_members(self) -> None:

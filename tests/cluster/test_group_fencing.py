@@ -3,13 +3,13 @@
 from functools import partial
 
 from nebula.cluster.groups import Committed, JoinRequest
-from nebula.cluster.groups.assigned.group import check_reader, committing_member
+from nebula.cluster.groups.assigned.commits import check_reader, committing_member
 from nebula.cluster.groups.classic.member import reads_of
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.migration import (
-    beat_classic,
     classic_record,
+    heartbeat_classic,
     join_classic,
     leave_classic,
     sync_classic,
@@ -46,10 +46,10 @@ class OffsetRules:
 
         offsets.keep({T: offset(1)})
         self.assertEqual(([*expired_offsets(group, 99)], group.idle, group.blank), ([], False, False))
-        offsets.flying.update([T, T])
-        offsets.land([T])
+        offsets.in_flight.update([T, T])
+        offsets.clear_in_flight([T])
         self.assertEqual(deletable(), ([], False))
-        offsets.land([T])
+        offsets.clear_in_flight([T])
         offsets.wait(7, {T: offset(2)})
         self.assertEqual(deletable(), ([], False))
         offsets.end_transaction(7, False)
@@ -179,9 +179,9 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         ):
             self.assertEqual(refusal(commit, group, "old", None, generation, 8), code)
             self.assertEqual(refusal(check_reader, group, "old", generation), code)
-            self.assertEqual(refusal(beat_classic, group, "old", "i", generation, 0), code)
-        self.assertEqual(refusal(beat_classic, group, "other", "i", epoch, 0), errors.FENCED_INSTANCE_ID)
-        self.assertEqual(refusal(beat_classic, group, "new", None, new.epoch, 0), errors.UNKNOWN_MEMBER_ID)
+            self.assertEqual(refusal(heartbeat_classic, group, "old", "i", generation, 0), code)
+        self.assertEqual(refusal(heartbeat_classic, group, "other", "i", epoch, 0), errors.FENCED_INSTANCE_ID)
+        self.assertEqual(refusal(heartbeat_classic, group, "new", None, new.epoch, 0), errors.UNKNOWN_MEMBER_ID)
         leave_classic(group, "", "i")
         self.assertEqual([*group.members], ["new"])
 
@@ -227,7 +227,7 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.join("new")
         epoch = self.group.members["old"].epoch
         self.assertEqual(
-            refusal(beat_classic, self.group, "old", None, epoch, self.host.time), errors.REBALANCE_IN_PROGRESS
+            refusal(heartbeat_classic, self.group, "old", None, epoch, self.host.time), errors.REBALANCE_IN_PROGRESS
         )
         self.assertFalse(self.group.only_classic)
 

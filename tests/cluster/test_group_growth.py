@@ -46,7 +46,7 @@ def names(count: int) -> list[str]:
 def host_with(topics: int, partitions: int = 1) -> Coordinator:
     host = Coordinator()
     host.topics = dict.fromkeys(names(topics), partitions)
-    host.begin_states = lambda _group, rows, then: then([0] * len(rows))
+    host.initialize_states = lambda _group, rows, then: then([0] * len(rows))
     return host
 
 
@@ -54,11 +54,13 @@ def consumers(host: Coordinator, count: int, **wants: object) -> ConsumerGroup:
     """A group whose members all have their partitions."""
     group = ConsumerGroup("g", ConsumerGroupSettings(), host)
     for number in range(count):
-        group.beat(ConsumerHeartbeat(f"m{number}", 0, rebalance_ms=1000, owned=frozenset(), **wants), host.time)
+        group.process_heartbeat(
+            ConsumerHeartbeat(f"m{number}", 0, rebalance_ms=1000, owned=frozenset(), **wants), host.time
+        )
     group.resolved("t.*", frozenset(host.topics), host.time)
     host.time += 2
     for member in (*group.roster, *group.roster):
-        group.beat(ConsumerHeartbeat(member.member_id, member.epoch, owned=frozenset()), host.time)
+        group.process_heartbeat(ConsumerHeartbeat(member.member_id, member.epoch, owned=frozenset()), host.time)
     group.when_saved([].append)
     return group
 
@@ -163,12 +165,12 @@ class CoordinatorTests(SynchronousTestCase):
         def prepare(size: int) -> Action:
             grown: list[int] = []
             offsets = GroupOffsets(grown.append)
-            offsets.flying.update(("u", number) for number in range(size))
+            offsets.in_flight.update(("u", number) for number in range(size))
             for number in range(size):
                 offsets.wait(number, {("t", number): ROW})
 
             def one() -> None:
-                offsets.land([("u", 0)])
+                offsets.clear_in_flight([("u", 0)])
                 offsets.wait(0, {("t", 0): ROW, ("t", 1): ROW})
                 offsets.keep({("t", 2): ROW})
                 offsets.end_transaction(0, True)

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.cluster.groups import Cause, Committed, GroupError, JoinResult, SyncResult, restore_group
 from nebula.cluster.groups import records as formats
-from nebula.cluster.groups.classic.member import called
+from nebula.cluster.groups.classic.member import short_name
 from nebula.model import DecodeError
 from nebula.wire import errors
 from tests.cluster.group_story import Story
@@ -94,9 +94,9 @@ class LifeTests(Story):
         """Broken: 32 random digits fill the line that says why a group was rebalanced,
         or two members of one program look the same."""
         digits = "3f2214f0cfcdc9fb61c461f8b3200834"
-        self.assertEqual(called(f"shop-index-{digits}"), "shop-index-3f2214")
+        self.assertEqual(short_name(f"shop-index-{digits}"), "shop-index-3f2214")
         for name in ("consumer-7", "3f2214f0cfcdc9fb61c461f8b3200834x", ""):
-            self.assertEqual(called(name), name)
+            self.assertEqual(short_name(name), name)
 
     def test_why_a_member_joins_again(self) -> None:
         """Broken: a topic with more partitions is told as a member with another subscription."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import records as groups
-from nebula.cluster.groups.assigned.group import RecordName
+from nebula.cluster.groups.assigned.records import RecordName
 from nebula.cluster.groups.consumer import ConsumerGroup
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.groups.streams import StreamsGroup

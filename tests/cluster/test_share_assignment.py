@@ -65,7 +65,7 @@ class InitializationTests(SynchronousTestCase):
     def setUp(self):
         self.host, self.asked, self.answers = Coordinator(), [], []
         self.host.topics = {"t": 2, "u": 1}
-        self.host.begin_states = lambda _group, rows, then: self.asked.append((rows, then))
+        self.host.initialize_states = lambda _group, rows, then: self.asked.append((rows, then))
         self.group = ShareGroup("g", ShareGroupSettings(), self.host)
 
     def join(self, topics="t", **more):
@@ -105,7 +105,7 @@ class InitializationTests(SynchronousTestCase):
         """If this failed, a converted group would lose its offset, or use that of a deleted topic."""
         row = Committed(7, -1, "", 0, self.host.topic("u").topic_id)
         self.group.offsets.keep({("u", 0): row, ("t", 0): row})
-        self.group.begin_at_offsets()
+        self.group.initialize_at_offsets()
         self.store(errors.NOT_COORDINATOR)
         self.join("u")
         self.assertEqual(self.store(errors.NONE), [(0, 7)])

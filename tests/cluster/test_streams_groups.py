@@ -114,12 +114,20 @@ class TaskTests(StreamsStory):
         self.beat("a", 2)
         before = self.group
         self.restart()
-        for name in ("epoch", "goal_epoch", "goals", "topology", "topics_hash", "validated", "standbys"):
+        for name in (
+            "epoch",
+            "assignment_epoch",
+            "target_assignment",
+            "topology",
+            "topics_hash",
+            "validated",
+            "standbys",
+        ):
             self.assertEqual(getattr(self.group, name), getattr(before, name), name)
         for member in before.roster:
             found = self.group.members[member.member_id]
             self.assertEqual(
-                (found.said, found.assigned, found.revoking), (member.said, member.assigned, member.revoking)
+                (found.metadata, found.assigned, found.revoking), (member.metadata, member.assigned, member.revoking)
             )
         self.assertEqual(self.beat("b", 3).assigned, (), "a has not given anything up yet")
         self.assertEqual(self.beat("a", 2, owned=frozenset(active(0, 1))).epoch, 3)
@@ -133,7 +141,7 @@ class TaskTests(StreamsStory):
         self.assertEqual((self.group.state, self.group.idle), ("Empty", True))
         self.assertLessEqual(set(self.host.records()), set(self.group.keys))
         kinds = {found[1].kind for key in self.group.keys if (found := STREAMS_RECORDS.decode_key(key)) is not None}
-        self.assertEqual(kinds, {StreamsRecordKind.GROUP, StreamsRecordKind.GOAL, StreamsRecordKind.TOPOLOGY})
+        self.assertEqual(kinds, {StreamsRecordKind.GROUP, StreamsRecordKind.TARGET, StreamsRecordKind.TOPOLOGY})
 
     def test_commits(self) -> None:
         """Broken: an instance that lost a task overwrites the offsets of its successor."""

@@ -203,7 +203,7 @@ class GroupShard(Shard):
         made = self._begin(ShareGroup(name, SHARE_SETTINGS, self))
         if made.offsets:  # they stay in the log until the group's first record, which follows its start offsets
             self._outdated[name] += [formats.offset_key(name, *tp) for tp in made.offsets]
-            made.begin_at_offsets()
+            made.initialize_at_offsets()
         return made
 
     def is_undecided(self, name: str) -> bool:
@@ -339,7 +339,9 @@ class GroupShard(Shard):
         self.tidy(group)
         return outcome
 
-    def begin_states(self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]) -> None:
+    def initialize_states(
+        self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]
+    ) -> None:
         self.states.begin(group, rows).addCallback(then)
 
     def commit(
@@ -360,17 +362,17 @@ class GroupShard(Shard):
         if more > 0 and not self.has_space(more):
             return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
         rows = rows or [offset_row(group.name, *each) for each in offsets.items()]
-        group.offsets.flying.update(offsets.keys())
+        group.offsets.in_flight.update(offsets.keys())
 
         def committed(_none: None) -> None:
-            group.offsets.land(offsets.keys())
+            group.offsets.clear_in_flight(offsets.keys())
             if producer is None:
                 group.offsets.keep(offsets)
             else:
                 self._wait(group, producer.producer_id, offsets)
 
         def refused(failure: Failure) -> None:
-            group.offsets.land(offsets.keys())
+            group.offsets.clear_in_flight(offsets.keys())
             if getattr(failure.value, "kafka_code", 0) == errors.MESSAGE_TOO_LARGE:
                 raise GroupError(errors.INVALID_COMMIT_OFFSET_SIZE)
             failure.raiseException()
@@ -396,10 +398,10 @@ class GroupShard(Shard):
         known = [tp for tp in partitions if tp in group.offsets or group.offsets.in_use(tp)]
         if not known:
             return succeed(None)
-        group.offsets.flying.update(known)
+        group.offsets.in_flight.update(known)
 
         def over(failure: Failure | None) -> Failure | None:
-            group.offsets.land(known)
+            group.offsets.clear_in_flight(known)
             if failure is None:
                 group.offsets.drop(known)
             return failure
@@ -408,9 +410,9 @@ class GroupShard(Shard):
 
     def end_deleted(self, group: ShareGroup, topic_ids: Container[bytes]) -> int:
         """Make a share group forget the given deleted topics. Returns how many of them it had read."""
-        gone = [topic_id for topic_id in group.begun if topic_id in topic_ids]
+        gone = [topic_id for topic_id in group.initialized if topic_id in topic_ids]
         if gone:
-            self.states.end(group, [tp for tp in group.begun_partitions() if tp.topic_id in topic_ids])
+            self.states.end(group, [tp for tp in group.initialized_partitions() if tp.topic_id in topic_ids])
             group.end_topics(gone)
             deferred_reply(group.save).addErrback(_passed)
         return len(gone)
@@ -422,7 +424,7 @@ class GroupShard(Shard):
         """
         if not group.seal():  # another deletion is in flight; a retry will find no group
             return fail(GroupError(errors.COORDINATOR_NOT_AVAILABLE if group.state == DEAD else errors.NON_EMPTY_GROUP))
-        partitions = {*group.offsets, *group.offsets.flying, *group.offsets.waiting}
+        partitions = {*group.offsets, *group.offsets.in_flight, *group.offsets.waiting}
         keys = [formats.offset_key(group.name, *tp) for tp in partitions]
 
         def over(failure: Failure | None) -> Failure | None:
@@ -430,7 +432,7 @@ class GroupShard(Shard):
                 self._drop(group)
                 self._outdated.pop(group.name, None)
                 if isinstance(group, ShareGroup):
-                    self.states.end(group, group.begun_partitions())
+                    self.states.end(group, group.initialized_partitions())
             elif self.alive:
                 group.unseal()
             return failure

@@ -230,7 +230,7 @@ class LagWatch:
             ((group.name, topic.name, number), ShareKey(group.name, topic_id.hex(), number))
             for group in groups
             if isinstance(group, ShareGroup)
-            for topic_id, topic in group.begun.items()
+            for topic_id, topic in group.initialized.items()
             for number in topic.partitions
         )
         return dict(islice(partitions, MAX_GROUP_PARTITIONS))

@@ -112,7 +112,7 @@ class MirroredQueues:
             for key, row in rows.items()
         ]
         codes = await shard.states.begin(group, new)
-        group.set_begun([row for row, code in zip(new, codes, strict=True) if not code])
+        group.mark_initialized([row for row, code in zip(new, codes, strict=True) if not code])
         await deferred_reply(group.save)
         if any(codes):
             raise GroupError(max(codes))

@@ -46,6 +46,7 @@ from nebula.broker.mirrors.comparison import (
     NEEDS_FENCE,
     Comparison,
     obstacle_details,
+    obstacle_status,
     some,
 )
 from nebula.broker.mirrors.group_offsets import MirroredOffsets

@@ -146,7 +146,7 @@ class GroupReports:
             return _late(group, now)
         missing = awaited_classic_members(group)
         if missing:
-            until = min(group.patience, max(member.expires_at for member in missing))
+            until = min(group.rebalance_deadline, max(member.expires_at for member in missing))
             names = ", ".join(member.client_id or member.member_id for member in missing[:3])
             more = f" and {len(missing) - 3} more" if len(missing) > 3 else ""
             return f"a rebalance is waiting for {names}{more}, for at most {max(0.0, until - now):.0f} s"

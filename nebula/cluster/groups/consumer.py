@@ -14,16 +14,10 @@ from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.assignors import SERVER_ASSIGNORS, AssignedPartitions, TopicSubscription
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.group import (
-    AssignedGroupHost,
-    AssignedGroupSettings,
-    RecordFormats,
-    RecordKinds,
-    RecordName,
-)
+from nebula.cluster.groups.assigned.group import AssignedGroupHost, AssignedGroupSettings
 from nebula.cluster.groups.assigned.member import (
-    JOINS,
-    PAUSES,
+    JOIN_EPOCH,
+    STATIC_LEAVE_EPOCH,
     AssignedMember,
     AssignedRoster,
     ConsumedTopic,
@@ -31,6 +25,7 @@ from nebula.cluster.groups.assigned.member import (
     ReconciliationState,
     check_names,
 )
+from nebula.cluster.groups.assigned.records import RecordFormats, RecordKinds, RecordName
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.group_error import GroupError
 from nebula.model import TopicPartition
@@ -65,7 +60,7 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
     """None: it speaks the consumer protocol."""
 
     @property
-    def wants(self) -> tuple[object, ...]:
+    def subscription_fields(self) -> tuple[object, ...]:
         """The member's subscription and assignment preferences."""
         return self.topics, self.pattern, self.assignor, self.classic
 
@@ -74,7 +69,7 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
         return self.classic is not None
 
     @property
-    def wants_nbytes(self) -> int:
+    def subscription_nbytes(self) -> int:
         metadata = sum(len(data) for _name, data in self.classic.protocols) if self.classic is not None else 0
         return len(self.pattern) + 60 * len(self.topics) + sum(map(len, self.topics)) + metadata
 
@@ -101,7 +96,7 @@ class ConsumerHeartbeat(MemberHeartbeat[ConsumerMember, TopicIdPartition]):
     @property
     def full(self) -> bool:
         subscribes = self.topics is not None or self.pattern is not None
-        return self.epoch == JOINS or (self.rebalance_ms >= 0 and subscribes and self.owned is not None)
+        return self.epoch == JOIN_EPOCH or (self.rebalance_ms >= 0 and subscribes and self.owned is not None)
 
     @property
     def nbytes(self) -> int:
@@ -114,23 +109,23 @@ class ConsumerHeartbeat(MemberHeartbeat[ConsumerMember, TopicIdPartition]):
         member.assignor = self.assignor if self.assignor is not None else member.assignor
 
 
-def check_heartbeat(ask: ConsumerHeartbeat, assignors: Iterable[str]) -> None:
+def check_heartbeat(request: ConsumerHeartbeat, assignors: Iterable[str]) -> None:
     """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
-    check_names(ask)
-    if ask.epoch == JOINS:
-        _check_join(ask)
+    check_names(request)
+    if request.epoch == JOIN_EPOCH:
+        _check_join(request)
     known = tuple(assignors)
-    if ask.assignor is not None and ask.assignor not in known:
-        text = f"ServerAssignor {ask.assignor} is not supported. Supported assignors: {', '.join(known)}."
+    if request.assignor is not None and request.assignor not in known:
+        text = f"ServerAssignor {request.assignor} is not supported. Supported assignors: {', '.join(known)}."
         raise GroupError(errors.UNSUPPORTED_ASSIGNOR, text)
 
 
-def _check_join(ask: ConsumerHeartbeat) -> None:
-    if ask.rebalance_ms < 0:
+def _check_join(request: ConsumerHeartbeat) -> None:
+    if request.rebalance_ms < 0:
         raise GroupError(errors.INVALID_REQUEST, "RebalanceTimeoutMs must be provided in first request.")
-    if ask.owned is None or ask.owned:
+    if request.owned is None or request.owned:
         raise GroupError(errors.INVALID_REQUEST, "TopicPartitions must be empty when (re-)joining.")
-    if ask.topics is None and ask.pattern is None:
+    if request.topics is None and request.pattern is None:
         text = "Either SubscribedTopicNames or SubscribedTopicRegex must be non-null when (re-)joining."
         raise GroupError(errors.INVALID_REQUEST, text)
 
@@ -140,14 +135,16 @@ class RecordKind(IntEnum):
 
     GROUP = 3
     MEMBER = 5
-    GOAL = 6
-    MEMBER_GOAL = 7
+    TARGET = 6
+    MEMBER_TARGET = 7
     CURRENT = 8
     PATTERN = 16
     """The topics that a regular expression was found to match."""
 
 
-KINDS = RecordKinds(RecordKind.GROUP, RecordKind.MEMBER, RecordKind.GOAL, RecordKind.MEMBER_GOAL, RecordKind.CURRENT)
+KINDS = RecordKinds(
+    RecordKind.GROUP, RecordKind.MEMBER, RecordKind.TARGET, RecordKind.MEMBER_TARGET, RecordKind.CURRENT
+)
 CONSUMER_RECORDS = RecordFormats(
     """
 response 3 ConsumerGroupValue 0
@@ -167,11 +164,11 @@ response 5 ConsumerMemberValue 0
     protocols []
       name string
       metadata bytes
-response 6 ConsumerGoalValue 0
+response 6 ConsumerTargetValue 0
   epoch int32
   computed_ms int64 0+ tag 0 0+
-response 7 ConsumerMemberGoalValue 0
-  places []
+response 7 ConsumerMemberTargetValue 0
+  assigned []
     topic_id uuid
     partitions int32[]
 response 8 ConsumerCurrentValue 0
@@ -253,24 +250,26 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _check(self, ask: ConsumerHeartbeat) -> None:
-        check_heartbeat(ask, SERVER_ASSIGNORS)
+    def _check(self, request: ConsumerHeartbeat) -> None:
+        check_heartbeat(request, SERVER_ASSIGNORS)
 
     def _new_member(self, member_id: str) -> ConsumerMember:
         return ConsumerMember(member_id)
 
-    def _replaceable(self, static: ConsumerMember, ask: ConsumerHeartbeat) -> bool:
-        return static.epoch == PAUSES or static.classic is not None or ask.classic is not None  # these just take over
+    def _replaceable(self, static: ConsumerMember, request: ConsumerHeartbeat) -> bool:
+        return (
+            static.epoch == STATIC_LEAVE_EPOCH or static.classic is not None or request.classic is not None
+        )  # these just take over
 
-    def _update(self, member: ConsumerMember, ask: ConsumerHeartbeat) -> bool:
+    def _update(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
         """A new epoch is due only if the member wants to read something else, or changes the group's assignor."""
         topics, found, assignor = member.topics, self.patterns.get(member.pattern, frozenset()), member.assignor
-        if not super()._update(member, ask):
+        if not super()._update(member, request):
             return False
         self._share_topics(member)
         if topics | found != self.subscription(member):
             self._changed, self._seen_version = True, -1
-            self._narrow(member)
+            self._drop_unsubscribed(member)
         if assignor != member.assignor and not self._changed:
             before = preferred(assignor if each is member else each.assignor for each in self.roster)
             self._changed = before != self.assignor
@@ -286,14 +285,14 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         if "topics" in fields:
             self._share_topics(self.members[member_id])
 
-    def _narrow(self, member: ConsumerMember) -> None:
+    def _drop_unsubscribed(self, member: ConsumerMember) -> None:
         """Remove unsubscribed topics from the member's target assignment,
         without waiting for the next one to be computed."""
-        goal = self.goals.get(member.member_id)
-        if goal:
+        target = self.target_assignment.get(member.member_id)
+        if target:
             found = map(self._host.topic, self.subscription(member))
             known = {topic.topic_id for topic in found if topic is not None}
-            self._set_goal(member.member_id, Goal(tp for tp in goal if tp.topic_id in known))
+            self._set_target(member.member_id, MemberTarget(tp for tp in target if tp.topic_id in known))
 
     def remove(self, member: ConsumerMember) -> None:
         if member.classic is None:
@@ -313,7 +312,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         if self.wake_at == 0 and self.only_classic:
             self.tick(now)
 
-    def _goes_on_as_it_is(self) -> bool:
+    def _keeps_its_protocol(self) -> bool:
         if self.only_classic:
             self._host.downgrade(self)
             return False
@@ -321,19 +320,19 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def begin(self, members: Iterable[ConsumerMember], epoch: int) -> None:
         """Start with the members of a group that used another protocol until now. They keep their partitions."""
-        self.epoch = self.goal_epoch = epoch
+        self.epoch = self.assignment_epoch = epoch
         self._note_group()
-        self._journal.note(RecordName(KINDS.goal))
+        self._journal.note(RecordName(KINDS.target))
         for member in members:
             self.roster.add(member)
             self._grown(member.nbytes, member.client_host)
             self._note(member.member_id, *KINDS.of_member)
-            self._set_goal(member.member_id, Goal(member.assigned))
-        self._wake(0.0)
+            self._set_target(member.member_id, MemberTarget(member.assigned))
+        self._wake_by(0.0)
 
     # ── assignments ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _task(self) -> PartitionAssignment:
+    def _assignment_task(self) -> PartitionAssignment:
         found = {name: self._host.topic(name) for name in self.subscribed()}
         alike = {(member.topics, member.pattern): member for member in self.roster}
         wanted = {key: self.subscription(member) for key, member in alike.items()}
@@ -341,7 +340,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             each.member_id: (
                 each.instance_id,
                 wanted[each.topics, each.pattern],
-                self.goals.get(each.member_id, Goal()),
+                self.target_assignment.get(each.member_id, MemberTarget()),
             )
             for each in self.roster
         }
@@ -355,7 +354,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         self.patterns[pattern] = topics
         self._note(pattern, RecordKind.PATTERN)
         self._changed, self._seen_version = True, -1
-        self._go_on(now)
+        self._update_epoch(now)
         self._journal.write(lambda _failed: None)
 
     def _drop_patterns(self) -> None:
@@ -375,8 +374,8 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         topics = self.patterns.get(name.detail)
         return None if topics is None else {"topics": sorted(topics), "version": 0, "resolved_ms": self._host.wall_ms()}
 
-    def _goal_body(self, goal: Goal) -> dict[str, Any]:
-        return {"places": _grouped(dict.fromkeys(goal, -1))}
+    def _target_body(self, target: MemberTarget) -> dict[str, Any]:
+        return {"assigned": _grouped(dict.fromkeys(target, -1))}
 
     def _member_body(self, member: ConsumerMember, current: bool) -> dict[str, Any]:
         if current:
@@ -396,10 +395,12 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         kind, detail = name
         if kind == RecordKind.PATTERN:
             self.patterns[detail] = frozenset(body["topics"])
-        elif kind == RecordKind.MEMBER_GOAL:
-            self.restore_goal(detail, frozenset(_partitions(body["places"])))
+        elif kind == RecordKind.MEMBER_TARGET:
+            self.restore_target(detail, frozenset(_partitions(body["assigned"])))
         elif kind in KINDS.of_member:
-            self.restore_member(detail, _member_fields(body) if kind == RecordKind.MEMBER else _reached(body), now)
+            self.restore_member(
+                detail, _member_fields(body) if kind == RecordKind.MEMBER else _assignment_fields(body), now
+            )
 
 
 # The coordinator's interface to a consumer-protocol group.
@@ -455,7 +456,7 @@ def _member_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     return {**body, "topics": frozenset(body["topics"]), "pattern": body["pattern"] or "", "classic": classic}
 
 
-def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
+def _assignment_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     """A member's fields, by its record `CURRENT`."""
     epoch = body["epoch"]
     return {
@@ -491,8 +492,8 @@ class ConsumerRoster(AssignedRoster[ConsumerMember, TopicIdPartition]):
 
 # The target assignment is computed from a copy of the group, so that this can run outside the reactor thread.
 
-Goal = frozenset[TopicIdPartition]
-Goals = dict[str, Goal]
+MemberTarget = frozenset[TopicIdPartition]
+TargetAssignment = dict[str, MemberTarget]
 """The target assignment, by member ID."""
 
 
@@ -501,26 +502,26 @@ class PartitionAssignment:
     """One computation. It shares nothing with the group that can change."""
 
     epoch: int
-    """The group's. If that has risen meanwhile, the result is worth nothing."""
+    """The group epoch. If that has risen meanwhile, the result is discarded."""
     assignor: str
     topics: Mapping[str, ConsumedTopic]
     """The topics that members subscribe to, by name."""
-    members: Mapping[str, tuple[str | None, frozenset[str], Goal]]
-    """Instance id, topics and present goal of each member, by its id."""
+    members: Mapping[str, tuple[str | None, frozenset[str], MemberTarget]]
+    """Instance id, topics and present target of each member, by its id."""
 
     @property
     def size(self) -> int:
         """Members and partitions together, and a tenth of the names in different subscriptions;
         the work grows with them."""
-        names = sum(map(len, {topics for _instance, topics, _goal in self.members.values()}))
+        names = sum(map(len, {topics for _instance, topics, _target in self.members.values()}))
         return len(self.members) + sum(topic.partitions for topic in self.topics.values()) + names // 10
 
-    def run(self) -> Goals:
+    def run(self) -> TargetAssignment:
         """Compute the target assignment. Members keep their partitions as far as the assignor allows."""
         names = {topic.topic_id: name for name, topic in self.topics.items()}
         subscriptions = {}
-        for member_id, (instance_id, topics, goal) in self.members.items():
-            owned = [tp for tp in _by_name(goal, names) if tp[0] in topics]
+        for member_id, (instance_id, topics, target) in self.members.items():
+            owned = [tp for tp in _by_name(target, names) if tp[0] in topics]
             subscriptions[member_id] = TopicSubscription(topics, owned, instance=instance_id)
         partitions = {name: topic.partitions for name, topic in self.topics.items()}
         found = SERVER_ASSIGNORS[self.assignor](partitions, subscriptions)
@@ -530,8 +531,8 @@ class PartitionAssignment:
         }
 
 
-def _by_name(goal: Goal, names: Mapping[bytes, str]) -> AssignedPartitions:
-    return sorted(TopicPartition(names[tp.topic_id], tp.partition) for tp in goal if tp.topic_id in names)
+def _by_name(target: MemberTarget, names: Mapping[bytes, str]) -> AssignedPartitions:
+    return sorted(TopicPartition(names[tp.topic_id], tp.partition) for tp in target if tp.topic_id in names)
 
 
 def preferred(choices: Iterable[str | None]) -> str:

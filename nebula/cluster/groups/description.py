@@ -82,11 +82,13 @@ def awaited_classic_members(group: Group) -> list[GroupMember]:
 
 def _until(group: Group, missing: list[GroupMember]) -> float:
     """The time at which the group proceeds without the missing members."""
-    return min(group.patience, max((member.expires_at for member in missing), default=group.patience))
+    return min(
+        group.rebalance_deadline, max((member.expires_at for member in missing), default=group.rebalance_deadline)
+    )
 
 
 def _classic_member(group: Group, member: GroupMember, missing: bool, now: float) -> dict[str, Any]:
-    ends = min(member.expires_at, group.patience) if missing else member.expires_at
+    ends = min(member.expires_at, group.rebalance_deadline) if missing else member.expires_at
     return {
         "member": member.member_id,
         "client": member.client_id,

@@ -6,7 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from nebula.assignors.protocol import decode_subscription, encode_assignment, has_user_data
-from nebula.cluster.groups.assigned.member import JOINS, NEVER, ReconciliationState
+from nebula.cluster.groups.assigned.member import JOIN_EPOCH, NEVER, ReconciliationState
 from nebula.cluster.groups.classic.group import Group
 from nebula.cluster.groups.classic.member import (
     CONSUMER,
@@ -111,47 +111,49 @@ def _assignment(group: ConsumerGroup, member: ConsumerMember) -> bytes:
 
 
 def join_classic(
-    group: ConsumerGroup, ask: JoinRequest, new_id: str, now: float, reply: GroupReply[JoinResult]
+    group: ConsumerGroup, request: JoinRequest, new_id: str, now: float, reply: GroupReply[JoinResult]
 ) -> None:
     """Handle a JoinGroup. `new_id`: for a member that has no id yet. :raises GroupError: it may not join."""
-    member_id = ask.member_id or f"{ask.instance_id or ask.client_id}-{new_id}"
-    heartbeat = _as_heartbeat(group, ask, member_id)
-    if not ask.member_id and ask.require_id and ask.instance_id is None:
+    member_id = request.member_id or f"{request.instance_id or request.client_id}-{new_id}"
+    heartbeat = _as_heartbeat(group, request, member_id)
+    if not request.member_id and request.require_id and request.instance_id is None:
         raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
-    if ask.member_id and ask.member_id not in group.members and heartbeat.owned:
+    if request.member_id and request.member_id not in group.members and heartbeat.owned:
         raise GroupError(errors.UNKNOWN_MEMBER_ID)  # others may read its partitions by now
-    joined = JoinResult(member_id, group.beat(heartbeat, now).epoch, CONSUMER, ask.protocols[0][0])
+    joined = JoinResult(member_id, group.process_heartbeat(heartbeat, now).epoch, CONSUMER, request.protocols[0][0])
     group.when_saved(answer_if_saved(reply, joined, member_id))
 
 
-def _as_heartbeat(group: ConsumerGroup, ask: JoinRequest, member_id: str) -> ConsumerHeartbeat:
+def _as_heartbeat(group: ConsumerGroup, request: JoinRequest, member_id: str) -> ConsumerHeartbeat:
     """Translate a JoinGroup into a heartbeat. :raises GroupError: the coordinator cannot assign to this member."""
     others = [member.classic for member in group.roster if member.classic and member.member_id != member_id]
-    common = {name for name, _metadata in ask.protocols}.intersection(
+    common = {name for name, _metadata in request.protocols}.intersection(
         *({name for name, _metadata in classic.protocols} for classic in others)
     )
-    if ask.protocol_type != CONSUMER or not common:
+    if request.protocol_type != CONSUMER or not common:
         raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, member_id="")
-    name, metadata = ask.protocols[0]
+    name, metadata = request.protocols[0]
     try:
         subscription = decode_subscription(metadata, name)
     except DecodeError as bad:
         raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, str(bad)) from bad
     return ConsumerHeartbeat(
         member_id,
-        JOINS,
-        instance_id=ask.instance_id,
-        rebalance_ms=ask.rebalance_ms,
+        JOIN_EPOCH,
+        instance_id=request.instance_id,
+        rebalance_ms=request.rebalance_ms,
         topics=frozenset(subscription.topics),
         pattern="",
         owned=group.identified(subscription.owned),
-        client_id=ask.client_id,
-        client_host=ask.client_host,
-        classic=ClassicPart(ask.session_ms, ask.protocols),
+        client_id=request.client_id,
+        client_host=request.client_host,
+        classic=ClassicPart(request.session_ms, request.protocols),
     )
 
 
-def _known(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int | None) -> ConsumerMember:
+def _require_member(
+    group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int | None
+) -> ConsumerMember:
     """The classic member, or without a generation any: operators remove members so.
 
     :raises GroupError: it is unknown, fenced, or of another generation.
@@ -180,7 +182,7 @@ def sync_classic(
 
     :raises GroupError: the member is not in this generation, or has joined with another protocol.
     """
-    member = _known(group, member_id, instance_id, generation)
+    member = _require_member(group, member_id, instance_id, generation)
     name = member.classic.protocols[0][0] if member.classic is not None else None
     if protocol[0] not in (None, CONSUMER) or protocol[1] not in (None, name):
         raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
@@ -188,20 +190,22 @@ def sync_classic(
     group.when_saved(answer_if_saved(reply, SyncResult(CONSUMER, name, _assignment(group, member))))
 
 
-def beat_classic(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float) -> None:
+def heartbeat_classic(
+    group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int, now: float
+) -> None:
     """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
-    member = _known(group, member_id, instance_id, generation)
+    member = _require_member(group, member_id, instance_id, generation)
     member.heard_at = now
     if _has_to_join(group, member):
         if member.revoke_until == NEVER:
-            group.expect(member, now)
+            group.start_rebalance_timeout(member, now)
         raise GroupError(errors.REBALANCE_IN_PROGRESS)
 
 
 def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
-    if is_later(group.goal_epoch, member.epoch) or member.state is ReconciliationState.UNREVOKED:
+    if is_later(group.assignment_epoch, member.epoch) or member.state is ReconciliationState.UNREVOKED:
         return True
-    missing = group.goals.get(member.member_id, frozenset()) - member.assigned.keys()
+    missing = group.target_assignment.get(member.member_id, frozenset()) - member.assigned.keys()
     return member.state is ReconciliationState.UNRELEASED and any(group.roster.free(member, tp) for tp in missing)
 
 
@@ -210,4 +214,4 @@ def leave_classic(group: ConsumerGroup, member_id: str, instance_id: str | None)
 
     :raises GroupError: it is unknown.
     """
-    group.remove(_known(group, member_id, instance_id, None))
+    group.remove(_require_member(group, member_id, instance_id, None))

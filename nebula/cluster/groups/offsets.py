@@ -104,7 +104,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
     def __init__(self, grown: Callable[[int], None]) -> None:
         super().__init__()
         self._grown = grown
-        self.flying: Counter[PartitionKey] = Counter()
+        self.in_flight: Counter[PartitionKey] = Counter()
         """Offsets that are being committed or deleted right now. Deleting a group or a topic must consider them too."""
 
         self.waiting = WaitingOffsets()
@@ -160,13 +160,13 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def in_use(self, tp: PartitionKey) -> bool:
         """Whether the offset is being committed or deleted, or an open transaction may replace it."""
-        return self.flying[tp] > 0 or tp in self.waiting
+        return self.in_flight[tp] > 0 or tp in self.waiting
 
-    def land(self, partitions: Collection[PartitionKey]) -> None:
+    def clear_in_flight(self, partitions: Collection[PartitionKey]) -> None:
         """Mark these offsets as no longer in flight: the log has them, or never will."""
         for tp in partitions:
-            if (left := self.flying.pop(tp, 0) - 1) > 0:
-                self.flying[tp] = left
+            if (left := self.in_flight.pop(tp, 0) - 1) > 0:
+                self.in_flight[tp] = left
 
 
 class OffsetsOwner(ABC):
@@ -180,7 +180,7 @@ class OffsetsOwner(ABC):
         self.name = name
         self.nbytes = 0
         """Roughly how many bytes of memory its members and offsets take."""
-        self._heard_growth = grown
+        self._on_growth = grown
         self.offsets = GroupOffsets(self._grown)
         self.since_ms = 0
         """Wall clock of its last record, 0 if it has none.
@@ -188,7 +188,7 @@ class OffsetsOwner(ABC):
 
     def _grown(self, nbytes: int, client_host: str = "") -> None:
         self.nbytes += nbytes
-        self._heard_growth(nbytes, client_host)
+        self._on_growth(nbytes, client_host)
 
     def inherit(self, before: OffsetsOwner) -> None:
         """Take over the offsets of the group of the same name that this one replaces. Commits in flight continue."""
@@ -273,7 +273,7 @@ def group_chunks(groups: Iterable[OffsetsOwner], limit: int = ROWS_AT_ONCE) -> I
 def consumed_floors(
     groups: Iterable[OffsetsOwner],
     since_ms: int,
-    meant: Callable[[str, Committed], bool] = lambda _topic, _row: True,
+    is_current: Callable[[str, Committed], bool] = lambda _topic, _row: True,
     before: Floors | None = None,
 ) -> Floors:
     """The floor of each partition, by (topic, partition).
@@ -286,7 +286,7 @@ def consumed_floors(
     for group in groups:
         live = group.live or any(row.time_ms >= since_ms for row in group.offsets.values())
         for tp, row in group.offsets.items():
-            if not meant(tp[0], row):
+            if not is_current(tp[0], row):
                 continue
             known = found.get(tp)
             every = row.offset if known is None else min(known.every, row.offset)

@@ -16,16 +16,10 @@ from functools import cached_property
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.group import (
-    AssignedGroupHost,
-    AssignedGroupSettings,
-    RecordFormats,
-    RecordKinds,
-    RecordName,
-)
+from nebula.cluster.groups.assigned.group import AssignedGroupHost, AssignedGroupSettings
 from nebula.cluster.groups.assigned.member import (
-    JOINS,
-    LEAVES,
+    JOIN_EPOCH,
+    LEAVE_EPOCH,
     PARTITION_BYTES,
     AssignedMember,
     AssignedRoster,
@@ -34,7 +28,8 @@ from nebula.cluster.groups.assigned.member import (
     check_names,
     is_leaving,
 )
-from nebula.cluster.groups.consumer import Goal, TopicIdPartition, by_topic
+from nebula.cluster.groups.assigned.records import RecordFormats, RecordKinds, RecordName
+from nebula.cluster.groups.consumer import MemberTarget, TopicIdPartition, by_topic
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.shares.partition import StoredSpan
 from nebula.cluster.shares.records import UNKNOWN
@@ -51,12 +46,12 @@ class ShareMember(AssignedMember[TopicIdPartition]):
     topics: frozenset[str] = frozenset()
 
     @property
-    def wants(self) -> tuple[object, ...]:
+    def subscription_fields(self) -> tuple[object, ...]:
         """The member's subscription."""
         return (self.topics,)
 
     @property
-    def wants_nbytes(self) -> int:
+    def subscription_nbytes(self) -> int:
         return 60 * len(self.topics) + sum(map(len, self.topics))
 
 
@@ -72,7 +67,7 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
 
     @property
     def full(self) -> bool:
-        return self.epoch == JOINS or self.topics is not None
+        return self.epoch == JOIN_EPOCH or self.topics is not None
 
     @property
     def nbytes(self) -> int:
@@ -82,12 +77,12 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
         member.topics = self.topics if self.topics is not None else member.topics
 
 
-def check_share_heartbeat(ask: ShareHeartbeat) -> None:
+def check_share_heartbeat(request: ShareHeartbeat) -> None:
     """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
-    check_names(ask)
-    if ask.epoch < LEAVES:
-        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {ask.epoch}; it must be -1 or more.")
-    if ask.epoch == JOINS and not ask.topics:
+    check_names(request)
+    if request.epoch < LEAVE_EPOCH:
+        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {request.epoch}; it must be -1 or more.")
+    if request.epoch == JOIN_EPOCH and not request.topics:
         raise GroupError(errors.INVALID_REQUEST, "SubscribedTopicNames must be set in first request.")
 
 
@@ -97,15 +92,15 @@ def check_share_heartbeat(ask: ShareHeartbeat) -> None:
 class ShareRecordKind(IntEnum):
     MEMBER = 10
     GROUP = 11
-    GOAL = 12
-    MEMBER_GOAL = 13
+    TARGET = 12
+    MEMBER_TARGET = 13
     CURRENT = 14
-    BEGUN = 15
-    """The partitions with which the group has begun."""
+    STATE_METADATA = 15
+    """The partitions whose share state is initialized."""
 
 
 KINDS = RecordKinds(
-    ShareRecordKind.GROUP, ShareRecordKind.MEMBER, ShareRecordKind.GOAL, ShareRecordKind.MEMBER_GOAL,
+    ShareRecordKind.GROUP, ShareRecordKind.MEMBER, ShareRecordKind.TARGET, ShareRecordKind.MEMBER_TARGET,
     ShareRecordKind.CURRENT,
 )  # fmt: skip
 SHARE_RECORDS = RecordFormats(
@@ -118,11 +113,11 @@ response 10 ShareMemberValue 0
 response 11 ShareGroupValue 0
   epoch int32
   metadata_hash int64
-response 12 ShareGoalValue 0
+response 12 ShareTargetValue 0
   epoch int32
   computed_ms int64 0+ tag 0 0+
-response 13 ShareMemberGoalValue 0
-  places []
+response 13 ShareMemberTargetValue 0
+  assigned []
     topic_id uuid
     partitions int32[]
 response 14 ShareCurrentValue 0
@@ -132,16 +127,16 @@ response 14 ShareCurrentValue 0
   assigned []
     topic_id uuid
     partitions int32[]
-response 15 ShareBegunValue 0
-  beginning []
+response 15 ShareStateMetadataValue 0
+  initializing []
     topic_id uuid
     name string
     partitions int32[]
-  begun []
+  initialized []
     topic_id uuid
     name string
     partitions int32[]
-  ending []
+  deleting []
     topic_id uuid
     name string
 """,
@@ -179,15 +174,15 @@ class ShareGroupSettings(AssignedGroupSettings):
     max_size: int = 200
 
 
-class BegunTopic(NamedTuple):
-    """A topic with which the group has begun."""
+class InitializedTopic(NamedTuple):
+    """A topic, and those of its partitions whose share state is initialized."""
 
     name: str
     partitions: frozenset[int]
 
 
 class NewState(NamedTuple):
-    """A partition with which the group is to begin."""
+    """A partition whose share state is to be initialized."""
 
     topic: str
     tp: TopicIdPartition
@@ -199,8 +194,10 @@ class NewState(NamedTuple):
 class ShareGroupHost(AssignedGroupHost, Protocol):
     """A coordinator that can have the states of partitions made."""
 
-    def begin_states(self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]) -> None:
-        """Let the group begin with partitions. Call `then` with an error code for each, or 0."""
+    def initialize_states(
+        self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]
+    ) -> None:
+        """Initialize the share state of partitions. Call `then` with an error code for each, or 0."""
 
 
 class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
@@ -224,14 +221,14 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         super().__init__(name, host, ShareRoster())
         self._settings = settings
         self._host = host
-        self.begun: dict[bytes, BegunTopic] = {}
+        self.initialized: dict[bytes, InitializedTopic] = {}
         """The partitions that have a state for this group, by the ids of their topics."""
-        self._beginning: set[TopicIdPartition] = set()
+        self._initializing: set[TopicIdPartition] = set()
         """The partitions whose share state is being initialized."""
         self._starts: dict[TopicIdPartition, Offset] = {}
-        """The start offsets from `begin_at_offsets` that are not stored yet."""
+        """The start offsets from `initialize_at_offsets` that are not stored yet."""
         self._complete_at = -1
-        """The version of the topics for which it has begun with all that members want, or is about to."""
+        """The version of the topics for which all subscribed partitions are initialized, or are about to be."""
         self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipResult[TopicIdPartition]]]] = []
         """Joining members, which get their assignment once the group has initialized its partitions."""
 
@@ -247,12 +244,12 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     @property
     def idle(self) -> bool:
         """Whether the group has no members and no partitions, so that it may be deleted."""
-        return super().idle and not self.begun
+        return super().idle and not self.initialized
 
     @property
     def unused(self) -> bool:
         """Whether the group has no members, and none about to join."""
-        return super().unused and not self._beginning
+        return super().unused and not self._initializing
 
     def subscribed(self) -> frozenset[str]:
         return frozenset().union(*{member.topics for member in self.roster})
@@ -260,8 +257,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def reads(self, member: ShareMember) -> dict[str, list[int]]:
         found: dict[str, list[int]] = {}
         for topic_id, number in sorted(member.assigned):
-            if topic_id in self.begun:
-                found.setdefault(self.begun[topic_id].name, []).append(number)
+            if topic_id in self.initialized:
+                found.setdefault(self.initialized[topic_id].name, []).append(number)
         return found
 
     def partition_of(self, topic: str, number: int) -> TopicIdPartition | None:
@@ -270,36 +267,38 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: ShareHeartbeat, now: float, reply: GroupReply[MembershipResult[TopicIdPartition]]) -> None:
+    def heartbeat(
+        self, request: ShareHeartbeat, now: float, reply: GroupReply[MembershipResult[TopicIdPartition]]
+    ) -> None:
         """Handle a heartbeat. A member that subscribes to topics new to the group waits until their share
         state is initialized."""
-        if not self._refusal and not is_leaving(ask):
-            topics, version = ask.topics or frozenset(), self._host.topics_version()
+        if not self._refusal and not is_leaving(request):
+            topics, version = request.topics or frozenset(), self._host.topics_version()
             if version != self._complete_at:
                 topics, self._complete_at = topics | self.subscribed(), version
-            self._begin(self._missing(topics, ask.from_start))
-        if ask.topics is not None and self._beginning:
-            self._waiting.append((ask, reply))
+            self._initialize(self._missing(topics, request.from_start))
+        if request.topics is not None and self._initializing:
+            self._waiting.append((request, reply))
         else:
-            super().heartbeat(ask, now, reply)
+            super().heartbeat(request, now, reply)
 
-    def _check(self, ask: ShareHeartbeat) -> None:
-        check_share_heartbeat(ask)
+    def _check(self, request: ShareHeartbeat) -> None:
+        check_share_heartbeat(request)
 
     def _new_member(self, member_id: str) -> ShareMember:
         return ShareMember(member_id)
 
-    def _update(self, member: ShareMember, ask: ShareHeartbeat) -> bool:
+    def _update(self, member: ShareMember, request: ShareHeartbeat) -> bool:
         topics = member.topics
-        changed = super()._update(member, ask)
+        changed = super()._update(member, request)
         if topics != member.topics:
             self._changed, self._seen_version = True, -1
         return changed
 
-    def _task(self) -> ShareAssignment:
+    def _assignment_task(self) -> ShareAssignment:
         topics = {
             topic.name: [TopicIdPartition(topic_id, number) for number in sorted(topic.partitions)]
-            for topic_id, topic in self.begun.items()
+            for topic_id, topic in self.initialized.items()
             if (current := self._host.topic(topic.name)) is not None and current.topic_id == topic_id
         }
         return ShareAssignment(self.epoch, topics, {member.member_id: member.topics for member in self.roster})
@@ -313,19 +312,19 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             topic = self._host.topic(name)
             if topic is None:
                 continue
-            begun = self.begun.get(topic.topic_id)
-            if begun is not None and len(begun.partitions) == topic.partitions:
+            initialized = self.initialized.get(topic.topic_id)
+            if initialized is not None and len(initialized.partitions) == topic.partitions:
                 continue
             partitions = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
-            start = 0 if begun is not None or from_start else UNKNOWN
+            start = 0 if initialized is not None or from_start else UNKNOWN
             found += [
                 NewState(name, tp, self._starts.get(tp, start))
                 for tp in partitions
-                if tp not in self._beginning and (begun is None or tp.partition not in begun.partitions)
+                if tp not in self._initializing and (initialized is None or tp.partition not in initialized.partitions)
             ]
         return found
 
-    def begin_at_offsets(self) -> None:
+    def initialize_at_offsets(self) -> None:
         """Turn the offsets that the group has inherited into its start offsets."""
         rows = [
             NewState(name, TopicIdPartition(row.topic_id, number), row.offset)
@@ -334,98 +333,106 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         ]
         self.offsets.drop(list(self.offsets))
         self._starts = {row.tp: row.start for row in rows}
-        self._begin(rows)
+        self._initialize(rows)
 
-    def _begin(self, rows: Sequence[NewState]) -> None:
+    def _initialize(self, rows: Sequence[NewState]) -> None:
         if not rows:
             return
         partitions = {row.tp for row in rows}
-        self._beginning |= partitions
+        self._initializing |= partitions
 
         def done(codes: Sequence[int]) -> None:
-            self._beginning -= partitions
+            self._initializing -= partitions
             self._complete_at = -1  # some may have failed, or a waiting member's topics have changed
-            self.set_begun([row for row, code in zip(rows, codes, strict=True) if not code])
-            if self._beginning:
+            self.mark_initialized([row for row, code in zip(rows, codes, strict=True) if not code])
+            if self._initializing:
                 return
             waiting, self._waiting = self._waiting, []
-            for ask, reply in waiting:
+            for request, reply in waiting:
                 try:
-                    super(ShareGroup, self).heartbeat(ask, self._host.now(), reply)
+                    super(ShareGroup, self).heartbeat(request, self._host.now(), reply)
                 except GroupError as refused:
                     reply(refused)
 
-        self._host.begin_states(self, rows, done)
+        self._host.initialize_states(self, rows, done)
 
-    def set_begun(self, rows: Iterable[NewState]) -> None:
+    def mark_initialized(self, rows: Iterable[NewState]) -> None:
         """Record that these partitions have share state now, so that members may read them."""
         numbers: dict[tuple[str, bytes], list[int]] = {}
         for name, (topic_id, number), _start, _spans in rows:
             numbers.setdefault((name, topic_id), []).append(number)
             self._starts.pop(TopicIdPartition(topic_id, number), None)
         for (name, topic_id), more in numbers.items():
-            before = self.begun.get(topic_id, BegunTopic(name, frozenset()))
-            self.begun[topic_id] = after = before._replace(partitions=before.partitions.union(more))
+            before = self.initialized.get(topic_id, InitializedTopic(name, frozenset()))
+            self.initialized[topic_id] = after = before._replace(partitions=before.partitions.union(more))
             self._grown(PARTITION_BYTES * (len(after.partitions) - len(before.partitions)))
-            self._note_begun(changes_goals=True)
+            self._note_initialized(changes_targets=True)
 
     @cached_property
     def partitions(self) -> frozenset[tuple[str, int]]:
-        return frozenset((topic.name, number) for topic in self.begun.values() for number in topic.partitions)
+        return frozenset((topic.name, number) for topic in self.initialized.values() for number in topic.partitions)
 
-    def begun_partitions(self) -> list[TopicIdPartition]:
+    def initialized_partitions(self) -> list[TopicIdPartition]:
         """All partitions that have a state for this group."""
-        return [TopicIdPartition(topic_id, number) for topic_id, row in self.begun.items() for number in row.partitions]
+        return [
+            TopicIdPartition(topic_id, number)
+            for topic_id, row in self.initialized.items()
+            for number in row.partitions
+        ]
 
     def end_topics(self, topic_ids: Iterable[bytes]) -> None:
         """Forget these topics. If a member subscribes to one again, its share state is initialized afresh."""
         for topic_id in topic_ids:
-            gone = self.begun.pop(topic_id, None)
+            gone = self.initialized.pop(topic_id, None)
             if gone is not None:
                 self._complete_at = -1
                 self._grown(-PARTITION_BYTES * len(gone.partitions))
-                self._note_begun(any(tp.topic_id == topic_id for goal in self.goals.values() for tp in goal))
+                self._note_initialized(
+                    any(tp.topic_id == topic_id for target in self.target_assignment.values() for tp in target)
+                )
 
-    def _note_begun(self, changes_goals: bool) -> None:
+    def _note_initialized(self, changes_targets: bool) -> None:
         vars(self).pop("partitions", None)
         # An assignment that is still to be computed will include the change.
-        self._changed |= self._computing or (changes_goals and self.epoch == self.goal_epoch)
-        self._journal.note(RecordName(ShareRecordKind.BEGUN))
+        self._changed |= self._computing or (changes_targets and self.epoch == self.assignment_epoch)
+        self._journal.note(RecordName(ShareRecordKind.STATE_METADATA))
 
     def save(self, then: OnSaved) -> None:
         """Begin a new epoch if anything has changed. `then` is called when all of it is committed."""
-        self._go_on(self._host.now())
+        self._update_epoch(self._host.now())
         self.when_saved(then)
 
     # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
 
     def _names(self) -> set[RecordName]:
-        return super()._names() | {RecordName(ShareRecordKind.BEGUN)}
+        return super()._names() | {RecordName(ShareRecordKind.STATE_METADATA)}
 
     def _body(self, name: RecordName) -> dict[str, Any] | None:
-        if name.kind != ShareRecordKind.BEGUN:
+        if name.kind != ShareRecordKind.STATE_METADATA:
             return super()._body(name)
-        begun = [
+        initialized = [
             {"topic_id": topic_id, "name": topic.name, "partitions": sorted(topic.partitions)}
-            for topic_id, topic in sorted(self.begun.items())
+            for topic_id, topic in sorted(self.initialized.items())
         ]
-        return {"beginning": [], "begun": begun, "ending": []} if begun else None
+        return {"initializing": [], "initialized": initialized, "deleting": []} if initialized else None
 
-    def _goal_body(self, goal: Goal) -> dict[str, Any]:
-        return {"places": _grouped(goal)}
+    def _target_body(self, target: MemberTarget) -> dict[str, Any]:
+        return {"assigned": _grouped(target)}
 
     def _member_body(self, member: ShareMember, current: bool) -> dict[str, Any]:
         return {"assigned": _grouped(member.assigned)} if current else {"topics": sorted(member.topics)}
 
     def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
         kind, detail = name
-        if kind == ShareRecordKind.BEGUN:
-            for row in body["begun"]:
-                topic = self.begun[bytes(row["topic_id"])] = BegunTopic(row["name"], frozenset(row["partitions"]))
+        if kind == ShareRecordKind.STATE_METADATA:
+            for row in body["initialized"]:
+                topic = self.initialized[bytes(row["topic_id"])] = InitializedTopic(
+                    row["name"], frozenset(row["partitions"])
+                )
                 self._grown(PARTITION_BYTES * len(topic.partitions))
             vars(self).pop("partitions", None)
-        elif kind == ShareRecordKind.MEMBER_GOAL:
-            self.restore_goal(detail, frozenset(_partitions(body["places"])))
+        elif kind == ShareRecordKind.MEMBER_TARGET:
+            self.restore_target(detail, frozenset(_partitions(body["assigned"])))
         elif kind == ShareRecordKind.MEMBER:
             self.restore_member(detail, {**body, "topics": frozenset(body["topics"])}, now)
         elif kind == ShareRecordKind.CURRENT:
@@ -456,7 +463,7 @@ class ShareAssignment:
         """Members and partitions together; the work grows with them."""
         return len(self.members) + sum(map(len, self.topics.values()))
 
-    def run(self) -> dict[str, Goal]:
+    def run(self) -> dict[str, MemberTarget]:
         """Compute the assignment. Topics with the same subscribers are assigned together."""
         alike: dict[frozenset[str], list[str]] = {}
         for member, topics in self.members.items():
@@ -464,12 +471,17 @@ class ShareAssignment:
         together: dict[tuple[int, ...], list[TopicIdPartition]] = {}
         for name, partitions in sorted(self.topics.items()):
             together.setdefault(tuple(at for at, topics in enumerate(alike) if name in topics), []).extend(partitions)
-        goals: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
-        circles = list(alike.values())
+        target_assignment: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
+        subscribers = list(alike.values())
         for kinds, partitions in together.items():
-            who = sorted((member for at in kinds for member in circles[at]), key=lambda each: (len(goals[each]), each))
-            if who and partitions:  # start with the least loaded member
-                pairs = max(len(who), len(partitions) * min(len(who), max(1, PAIRS // len(partitions))))
+            candidates = sorted(
+                (member for at in kinds for member in subscribers[at]),
+                key=lambda each: (len(target_assignment[each]), each),
+            )
+            if candidates and partitions:  # start with the least loaded member
+                pairs = max(len(candidates), len(partitions) * min(len(candidates), max(1, PAIRS // len(partitions))))
                 for number in range(pairs):
-                    goals[who[number % len(who)]].add(partitions[number * len(partitions) // pairs])
-        return {member: Goal(partitions) for member, partitions in goals.items()}
+                    target_assignment[candidates[number % len(candidates)]].add(
+                        partitions[number * len(partitions) // pairs]
+                    )
+        return {member: MemberTarget(partitions) for member, partitions in target_assignment.items()}

@@ -290,7 +290,7 @@ class RefusedWriteTests(ShardTestCase):
         self.shards.tick()
         self.assertEqual([shard.group(name).state for name in ("a", "b")], ["Empty", "Empty"])
         self.assertEqual(self.commit(shard, "a", 1), [errors.COORDINATOR_NOT_AVAILABLE])
-        self.assertEqual(shard.group("a").offsets.flying, {})
+        self.assertEqual(shard.group("a").offsets.in_flight, {})
         self.node.drain.space.full = False
         self.assertEqual(self.commit(shard, "a", 1), [0])
 
@@ -299,7 +299,7 @@ class RefusedWriteTests(ShardTestCase):
         shard = self.loaded()
         self.replica.min_durable = 2
         self.assertEqual(self.commit(shard, "a", 1), [errors.COORDINATOR_NOT_AVAILABLE])
-        self.assertEqual(shard.group("a").offsets.flying, {})
+        self.assertEqual(shard.group("a").offsets.in_flight, {})
 
     def test_committed_on_fewer_replicas_than_asked_for(self) -> None:
         """If this failed, a coordinator would go on without an offset that its log holds,
@@ -533,7 +533,7 @@ class ExpiryTests(ShardTestCase):
 
         self.patch(self.replica, "append_then", overloaded)
         self.later(WEEK_MS)
-        self.assertEqual((len(tries), len(shard.group("g").offsets), shard.group("g").offsets.flying), (1, 2, {}))
+        self.assertEqual((len(tries), len(shard.group("g").offsets), shard.group("g").offsets.in_flight), (1, 2, {}))
 
 
 class MemoryTests(ShardTestCase):

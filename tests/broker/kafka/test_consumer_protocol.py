@@ -96,7 +96,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual(answer["error_code"], 0)
         return [place.partition for place in decode_assignment(answer["assignment"])]
 
-    def beat_classic(self, joined: Any) -> int:
+    def heartbeat_classic(self, joined: Any) -> int:
         told = {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
         return self.ask("Heartbeat", 3, told)["error_code"]
 
@@ -380,7 +380,7 @@ class CallsTests(SynchronousTestCase):
         self.assertEqual((listed["group_type"], listed["group_state"]), ("classic", "Stable"))
         codes = []
         for _ in range(60):
-            codes.append(self.beat_classic(old))
+            codes.append(self.heartbeat_classic(old))
             self.node.step_on(1)
         self.assertEqual((codes[0], errors.REBALANCE_IN_PROGRESS in codes), (0, True))
         self.assertEqual(set(codes), {0, errors.REBALANCE_IN_PROGRESS})
@@ -397,7 +397,7 @@ class CallsTests(SynchronousTestCase):
             self.beat(member, -1)
             self.node.step_on(1)
             self.node.step_on()
-        self.assertEqual(self.beat_classic(old), errors.ILLEGAL_GENERATION)
+        self.assertEqual(self.heartbeat_classic(old), errors.ILLEGAL_GENERATION)
         self.assertEqual(self.join_classic(old["member_id"])["leader"], old["member_id"])
 
     def test_upgrade_and_downgrade_in_place(self) -> None:
@@ -408,14 +408,14 @@ class CallsTests(SynchronousTestCase):
         )
         new = self.beat("a", 0)
         self.assertEqual((new["member_epoch"], new["assignment"]), (2, {"topic_partitions": []}))
-        self.assertEqual(self.beat_classic(old), errors.REBALANCE_IN_PROGRESS)
+        self.assertEqual(self.heartbeat_classic(old), errors.REBALANCE_IN_PROGRESS)
         old = self.join_classic(old["member_id"])
         self.assertEqual((old["generation_id"], old["leader"], old["members"]), (2, "", []))
-        self.assertEqual((self.sync(old), self.beat_classic(old)), ([0, 1], 0))
+        self.assertEqual((self.sync(old), self.heartbeat_classic(old)), ([0, 1], 0))
         self.assertEqual(self.partitions(self.beat("a", 2)), 2)
         self.beat("a", -1)
         self.node.step_on(1)
-        self.assertEqual(self.beat_classic(old), errors.REBALANCE_IN_PROGRESS)
+        self.assertEqual(self.heartbeat_classic(old), errors.REBALANCE_IN_PROGRESS)
         (listed,) = self.ask("ListGroups", 5, {"states_filter": [], "types_filter": []})["groups"]
         self.assertEqual(listed["group_type"], "classic")
         old = self.join_classic(old["member_id"])

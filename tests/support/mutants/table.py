@@ -460,7 +460,7 @@ GROUPS = (
            Shard.write, "if not self.alive:", "if False:",
            (Test("broker.coordinators.test_shards.LeadershipTests.test_a_later_term_is_another_shard"),)),
     Mutant("offsets can be read before they are committed",
-           GroupShard.commit, "group.offsets.flying.update(offsets.keys())", "group.offsets.keep(offsets)",
+           GroupShard.commit, "group.offsets.in_flight.update(offsets.keys())", "group.offsets.keep(offsets)",
            (Test("broker.coordinators.test_shards.LeadershipTests.test_an_offset_is_told_once_it_is_committed"),)),
 )
 TRANSACTIONS = (

@@ -25,7 +25,7 @@ from nebula.broker.process.clock import Clock
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipResult
-from nebula.cluster.groups.assigned.member import JOINS
+from nebula.cluster.groups.assigned.member import JOIN_EPOCH
 from nebula.cluster.groups.consumer import (
     ConsumerGroup,
     ConsumerHeartbeat,
@@ -119,7 +119,7 @@ class AssignedGroupApi:
         names, owned = body["subscribed_topic_names"], body["topic_partitions"]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         member_id = body["member_id"]
-        if not member_id and version == 0 and body["member_epoch"] == JOINS:
+        if not member_id and version == 0 and body["member_epoch"] == JOIN_EPOCH:
             member_id = self.groups.new_id()
         partitions = None
         if owned is not None:
@@ -168,7 +168,7 @@ class AssignedGroupApi:
             "subscribed_topic_regex": member.pattern,
             "member_type": int(not member.speaks_classic),
             "assignment": self._assignment(member.held()),
-            "target_assignment": self._assignment(group.goals.get(member.member_id, ())),
+            "target_assignment": self._assignment(group.target_assignment.get(member.member_id, ())),
         }
 
     async def share_group_heartbeat(
@@ -184,14 +184,14 @@ class AssignedGroupApi:
                 raise GroupError(errors.INVALID_REQUEST, "GroupId can't be empty.")
             check_share_heartbeat(ask)  # takes precedence over GROUP_ID_NOT_FOUND
             self.groups.shard(name)
-            if ask.epoch == JOINS and self.cluster.topic(TOPIC) is None:
+            if ask.epoch == JOIN_EPOCH and self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
-            if body.get("from_start") and ask.epoch == JOINS:
+            if body.get("from_start") and ask.epoch == JOIN_EPOCH:
                 # A config with the start offset may just have been set through another node.
                 await self.cluster.wait_for_controller()
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
-            group = known_group(shard, name) if ask.epoch != JOINS else shard.share_group(name)
+            group = known_group(shard, name) if ask.epoch != JOIN_EPOCH else shard.share_group(name)
             response: bodies.ShareGroupHeartbeatResponse = heartbeat_response(await shard.heartbeat(group, ask), group)
         except (GroupError, CallRefused) as refused:
             return {
@@ -403,7 +403,10 @@ class AssignedGroupApi:
             if body["include_authorized_operations"]:
                 row["authorized_operations"] = self.authorizer.allowed(caller, Resource.GROUP, name)
             # No assignment is computed for an empty group, and none is pending.
-            epochs = {"group_epoch": group.epoch, "assignment_epoch": group.goal_epoch if group.live else group.epoch}
+            epochs = {
+                "group_epoch": group.epoch,
+                "assignment_epoch": group.assignment_epoch if group.live else group.epoch,
+            }
             return {**row, "group_state": group.state, **epochs, **found}
 
         return {"groups": [described(name) for name in body["group_ids"]]}
@@ -424,7 +427,7 @@ def _consumer_group(shard: GroupShard, name: str, ask: ConsumerHeartbeat) -> Con
 
     :raises GroupError: it does not exist, or uses another protocol.
     """
-    if ask.epoch != JOINS and not isinstance(shard.groups.get(name), ConsumerGroup):
+    if ask.epoch != JOIN_EPOCH and not isinstance(shard.groups.get(name), ConsumerGroup):
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Consumer group {name} not found.")
     return shard.consumer_group(name)
 
@@ -458,9 +461,9 @@ def _streams_group(shard: GroupShard, name: str, ask: StreamsHeartbeat) -> Strea
 
     :raises GroupError: it does not exist, or is of another kind.
     """
-    if ask.epoch != JOINS and name not in shard.groups:
+    if ask.epoch != JOIN_EPOCH and name not in shard.groups:
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Streams group {name} not found.")
-    if ask.epoch != JOINS and not isinstance(shard.groups[name], StreamsGroup):
+    if ask.epoch != JOIN_EPOCH and not isinstance(shard.groups[name], StreamsGroup):
         raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a streams group.")
     return shard.streams_group(name)
 
@@ -523,7 +526,7 @@ def _streams_member(group: StreamsGroup, member: StreamsMember) -> bodies.Stream
         "task_offsets": [],
         "task_end_offsets": [],
         "assignment": _tasks(member.assigned),
-        "target_assignment": _tasks(group.goals.get(member.member_id, ())),
+        "target_assignment": _tasks(group.target_assignment.get(member.member_id, ())),
         "is_classic": False,
     }
 

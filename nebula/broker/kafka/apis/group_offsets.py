@@ -28,7 +28,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
-from nebula.cluster.groups.assigned.group import check_reader, committing_member, may_commit
+from nebula.cluster.groups.assigned.commits import check_reader, committing_member, may_commit
 from nebula.cluster.groups.assigned.member import AssignedMember
 from nebula.cluster.groups.classic.member import CONSUMER
 from nebula.cluster.groups.records import RESET_WRITERS, OffsetWriter

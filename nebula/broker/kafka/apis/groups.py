@@ -16,7 +16,7 @@ from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinRequest, JoinResult
 from nebula.cluster.groups.consumer import ConsumerGroup
-from nebula.cluster.groups.migration import beat_classic, join_classic, leave_classic, sync_classic
+from nebula.cluster.groups.migration import heartbeat_classic, join_classic, leave_classic, sync_classic
 from nebula.wire import bodies, errors
 
 
@@ -110,7 +110,7 @@ class GroupApi:
         try:
             group = self._known(body["group_id"])
             if isinstance(group, ConsumerGroup):
-                beat_classic(group, *beat)
+                heartbeat_classic(group, *beat)
             else:
                 if member := group.members.get(body["member_id"]):
                     member.line = caller.connection

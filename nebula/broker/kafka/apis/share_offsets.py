@@ -69,8 +69,8 @@ class ShareOffsetApi:
             shard = self._shard(name)
             if topics is None:
                 group = shard.groups.get(name)  # as in Kafka, other kinds of group have no share offsets
-                begun = group.begun.values() if isinstance(group, ShareGroup) else ()
-                wanted = [(topic.name, sorted(topic.partitions)) for topic in begun]
+                initialized = group.initialized.values() if isinstance(group, ShareGroup) else ()
+                wanted = [(topic.name, sorted(topic.partitions)) for topic in initialized]
                 wanted = [
                     row for row in wanted if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, row[0])
                 ]
@@ -154,7 +154,7 @@ class ShareOffsetApi:
                     state = TopicIdPartition(bytes.fromhex(topic.topic_id), tp.partition)
                     new.append(NewState(tp.topic, state, row["start_offset"], spans.get(tp, ())))
         outcomes, saved = await shard.states.begin(group, new), 0
-        group.set_begun([row for row, code in zip(new, outcomes, strict=True) if not code])
+        group.mark_initialized([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
             await deferred_reply(group.save)
         except GroupError as refused:
@@ -228,11 +228,11 @@ class ShareOffsetApi:
         topic = self.cluster.topic(name)
         topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
         row = {"topic_name": name, "topic_id": topic_id, "error_code": 0, "error_message": None}
-        begun = group.begun.get(topic_id)
-        if begun is None:
+        initialized = group.initialized.get(topic_id)
+        if initialized is None:
             text = f"Group {group.name} has not consumed topic {name}."
             return {**row, "error_code": errors.UNKNOWN_TOPIC_OR_PARTITION, "error_message": text}
-        code = max(await shard.states.end(group, map(partial(TopicIdPartition, topic_id), begun.partitions)))
+        code = max(await shard.states.end(group, map(partial(TopicIdPartition, topic_id), initialized.partitions)))
         if not code:
             group.end_topics([topic_id])
         return {**row, "error_code": code}

@@ -4,20 +4,19 @@ The package's docstring explains it."""
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from nebula.cluster.groups.assigned.member import (
-    JOINS,
+    JOIN_EPOCH,
     NEVER,
     PARTITION_BYTES,
-    PAUSES,
+    STATIC_LEAVE_EPOCH,
+    AnyHeartbeat,
     AnyMember,
     AnyUnit,
-    Ask,
-    AssignedMember,
     AssignedRoster,
     ConsumedTopic,
     MembershipResult,
@@ -26,20 +25,20 @@ from nebula.cluster.groups.assigned.member import (
     hash_topics,
     is_leaving,
 )
+from nebula.cluster.groups.assigned.records import Journal, JournalRow, RecordFormats, RecordKinds, RecordName
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.groups.offsets import OffsetsOwner
-from nebula.cluster.wrapping import MAX_COUNTER, is_later
+from nebula.cluster.wrapping import MAX_COUNTER
 from nebula.model import DecodeError
 from nebula.wire import errors
-from nebula.wire.log_records import LogRecords
 
 FIRST_EPOCH = 1
-"""An empty group's. Its first member has a goal to go to, an empty one, if the assignment is not computed at once."""
+"""An empty group's. Its first member has an empty target until an assignment is computed."""
 RECORDED = ("instance_id", "rack", "client_id", "client_host", "rebalance_ms", "epoch", "previous_epoch", "state")
 """Fields of members that records of every kind of group have as they are."""
 
 
-class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
+class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
     """The base of consumer groups, share groups and streams groups."""
 
     protocol_type: ClassVar[str]
@@ -51,8 +50,8 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         super().__init__(name, partial(host.grown, self))
         self._coordinator = host
         self.epoch = FIRST_EPOCH
-        self.goal_epoch = FIRST_EPOCH
-        self.goals: dict[str, frozenset[AnyUnit]] = {}
+        self.assignment_epoch = FIRST_EPOCH
+        self.target_assignment: dict[str, frozenset[AnyUnit]] = {}
         self.roster = roster
         self.topics_hash = 0
         """The hash of the members' topics in the current group epoch."""
@@ -86,7 +85,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
 
     @abstractmethod
     def partition_of(self, topic: str, number: int) -> AnyUnit | None:
-        """The place that a member must own to commit offsets for this partition."""
+        """The partition that a member must own to commit offsets for this partition."""
 
     @abstractmethod
     def _restore(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
@@ -101,18 +100,18 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         of its assignment if `current`, else of its subscription."""
 
     @abstractmethod
-    def _goal_body(self, goal: frozenset[AnyUnit]) -> dict[str, Any]: ...
+    def _target_body(self, target: frozenset[AnyUnit]) -> dict[str, Any]: ...
 
     @abstractmethod
     def _new_member(self, member_id: str) -> AnyMember: ...
 
     @abstractmethod
-    def _task(self) -> AssignmentTask[AnyUnit]:
-        """The next assignment."""
+    def _assignment_task(self) -> AssignmentTask[AnyUnit]:
+        """The computation of the next target assignment."""
 
-    def _check(self, ask: Ask) -> None:
+    def _check(self, request: AnyHeartbeat) -> None:
         """Check what can be checked without members. :raises GroupError: the request is not valid."""
-        check_names(ask)
+        check_names(request)
 
     # ── queries for display and for other APIs ──────────────────────────────────────────────────────────────────────
 
@@ -142,7 +141,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
     @property
     def unused(self) -> bool:
         """Whether the group has no members, and no offsets that are being committed or deleted."""
-        return not (self.live or self._refusal or self.offsets.flying or self.offsets.waiting)
+        return not (self.live or self._refusal or self.offsets.in_flight or self.offsets.waiting)
 
     @property
     def state(self) -> str:
@@ -151,10 +150,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
             return "Dead"
         if not self.live:
             return "Empty"
-        if self.epoch != self.goal_epoch:
+        if self.epoch != self.assignment_epoch:
             return "Assigning"
         stable = ReconciliationState.STABLE
-        arrived = all(member.state is stable and member.epoch == self.goal_epoch for member in self.roster)
+        arrived = all(member.state is stable and member.epoch == self.assignment_epoch for member in self.roster)
         return "Stable" if arrived else "Reconciling"
 
     def ends_at(self, member: AnyMember) -> float:
@@ -168,15 +167,15 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
 
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def heartbeat(self, ask: Ask, now: float, reply: GroupReply[MembershipResult[AnyUnit]]) -> None:
+    def heartbeat(self, request: AnyHeartbeat, now: float, reply: GroupReply[MembershipResult[AnyUnit]]) -> None:
         """Handle a heartbeat. `reply` gets the result once the changes that it reports are committed. :raises
         GroupError: it is refused.
         """
         if self._refusal:
             raise GroupError(self._refusal)
-        self._check(ask)
-        response = self._leave(ask, now) if is_leaving(ask) else self.beat(ask, now)
-        member = self.roster.get(ask.member_id)
+        self._check(request)
+        response = self._leave(request, now) if is_leaving(request) else self.process_heartbeat(request, now)
+        member = self.roster.get(request.member_id)
 
         def stored(failed: GroupError | None) -> None:
             if failed is None and member is not None and response.assigned == tuple(sorted(member.assigned)):
@@ -189,86 +188,103 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         """Call `then` when all that the group did until now is committed."""
         self._journal.write(then)
 
-    def beat(self, ask: Ask, now: float) -> MembershipResult[AnyUnit]:
-        """Process the heartbeat of a joining or existing member, and advance it towards its goal. The result is valid
-        `when_saved`.
+    def process_heartbeat(self, request: AnyHeartbeat, now: float) -> MembershipResult[AnyUnit]:
+        """Process the heartbeat of a joining or existing member, and advance it towards its target assignment.
+        The result is valid `when_saved`.
 
         :raises GroupError: the heartbeat is refused.
         """
-        known = self._joining(ask) if ask.epoch == JOINS else self._known(ask)
-        self._check_size(ask, known)
-        member = known or self._add(ask)
-        if member.member_id != ask.member_id:
-            self._replace(member, ask.member_id)
+        known = self._rejoining_member(request) if request.epoch == JOIN_EPOCH else self._require_member(request)
+        self._check_size(request, known)
+        member = known or self._add(request)
+        if member.member_id != request.member_id:
+            self._replace(member, request.member_id)
         member.heard_at = now
-        self._update(member, ask)
-        self._wake(self.ends_at(member))
-        self._go_on(now)
-        before, revoked = member.assigned.keys(), member.revoking.keys()
-        if self.roster.lead(member, self.goal_epoch, self.goals.get(member.member_id, frozenset()), ask.owned):
-            member.assignment_sent = member.assignment_sent and before == member.assigned.keys()
-            self._note(member.member_id, self.kinds.current)
-            if not member.revoking:
-                member.revoke_until = NEVER
-            elif member.revoking.keys() - revoked:
-                self.expect(member, now)
-        assigned = tuple(sorted(member.assigned)) if ask.full or not member.assignment_sent else None
+        self._update(member, request)
+        self._wake_by(self.ends_at(member))
+        self._update_epoch(now)
+        self._reconcile(member, request.owned, now)
+        assigned = tuple(sorted(member.assigned)) if request.full or not member.assignment_sent else None
         return MembershipResult(member.member_id, member.epoch, assigned)
 
-    def expect(self, member: AnyMember, now: float) -> None:
+    def _reconcile(self, member: AnyMember, owned: frozenset[AnyUnit] | None, now: float) -> None:
+        """Move a member one step towards its target assignment, and record what has changed."""
+        assigned_before, revoking_before = member.assigned.keys(), member.revoking.keys()
+        target = self.target_assignment.get(member.member_id, frozenset())
+        if not self.roster.reconcile_member(member, self.assignment_epoch, target, owned):
+            return
+        if member.assigned.keys() != assigned_before:
+            member.assignment_sent = False
+        self._note(member.member_id, self.kinds.current)
+        if not member.revoking:
+            member.revoke_until = NEVER
+        elif member.revoking.keys() - revoking_before:
+            self.start_rebalance_timeout(member, now)
+
+    def start_rebalance_timeout(self, member: AnyMember, now: float) -> None:
         """Start the rebalance timeout, within which the member must revoke what others are waiting for."""
         member.revoke_until = now + member.rebalance_ms / 1000
-        self._wake(member.revoke_until)
+        self._wake_by(member.revoke_until)
 
-    def _joining(self, ask: Ask) -> AnyMember | None:
-        """The member that joins again, or the paused one whose place it takes; None if it is new.
+    def _rejoining_member(self, request: AnyHeartbeat) -> AnyMember | None:
+        """The member that joins again, or the static one that it replaces; None if it is new.
 
         :raises GroupError: it may not join.
         """
-        member, static = self.roster.get(ask.member_id), self.roster.of_instance(ask.instance_id)
-        if static is not None and static is not member and not self._replaceable(static, ask):
-            text = f"Member {static.member_id} has instance id {ask.instance_id}, and has not left the group yet."
+        member, static = self.roster.get(request.member_id), self.roster.of_instance(request.instance_id)
+        if static is not None and static is not member and not self._replaceable(static, request):
+            text = f"Member {static.member_id} has instance id {request.instance_id}, and has not left the group yet."
             raise GroupError(errors.UNRELEASED_INSTANCE_ID, text)
         if member is None and static is None and len(self.roster) >= self.settings.max_size:
             text = f"The group has reached its maximum of {len(self.roster)} members."
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED, text)
         return member or static
 
-    def _replaceable(self, static: AnyMember, ask: Ask) -> bool:
+    def _replaceable(self, static: AnyMember, request: AnyHeartbeat) -> bool:
         """Whether a new member with the same instance ID may replace this static member."""
-        return static.epoch == PAUSES
+        return static.epoch == STATIC_LEAVE_EPOCH
 
-    def _known(self, ask: Ask) -> AnyMember:
+    def _require_member(self, request: AnyHeartbeat) -> AnyMember:
         """The member of a heartbeat that is no join. :raises GroupError: it is unknown, or fenced."""
-        member, static = self.roster.get(ask.member_id), self.roster.of_instance(ask.instance_id)
+        member, static = self.roster.get(request.member_id), self.roster.of_instance(request.instance_id)
         if static is not None and static is not member:
-            text = f"Instance id {ask.instance_id} now belongs to member {static.member_id}."
+            text = f"Instance id {request.instance_id} now belongs to member {static.member_id}."
             raise GroupError(errors.FENCED_INSTANCE_ID, text)
         if member is None:
-            raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {ask.member_id} is not a member of group {self.name}.")
-        # If a response was lost, the member sends its previous epoch, and owns only places that are assigned to it.
-        late = ask.epoch == member.previous_epoch and ask.owned is not None and ask.owned <= member.assigned.keys()
-        if not is_leaving(ask) and ask.epoch != member.epoch and not late:
+            raise GroupError(
+                errors.UNKNOWN_MEMBER_ID, f"Member {request.member_id} is not a member of group {self.name}."
+            )
+        # If a response was lost, the member sends its previous epoch, and owns only partitions that are assigned to it.
+        late = (
+            request.epoch == member.previous_epoch
+            and request.owned is not None
+            and request.owned <= member.assigned.keys()
+        )
+        if not is_leaving(request) and request.epoch != member.epoch and not late:
             text = (
-                f"Member {ask.member_id} has epoch {member.epoch}, not {ask.epoch}. "
+                f"Member {request.member_id} has epoch {member.epoch}, not {request.epoch}. "
                 "It must release its partitions and rejoin."
             )
             raise GroupError(errors.FENCED_MEMBER_EPOCH, text)
         return member
 
-    def _check_size(self, ask: Ask, member: AnyMember | None) -> None:
+    def _check_size(self, request: AnyHeartbeat, member: AnyMember | None) -> None:
         """:raises GroupError: the member's metadata is larger than the coordinator can store."""
-        if ask.nbytes > self.settings.member_bytes_max:
-            raise GroupError(errors.INVALID_REQUEST, f"A subscription of {ask.nbytes} characters is too long.")
-        more = ask.nbytes - (member.nbytes if member is not None and ask.nbytes else 0)
-        if more > 0 and not self._coordinator.has_space(more, ask.client_host):
+        if request.nbytes > self.settings.member_bytes_max:
+            raise GroupError(errors.INVALID_REQUEST, f"A subscription of {request.nbytes} characters is too long.")
+        more = request.nbytes - (member.nbytes if member is not None and request.nbytes else 0)
+        if more > 0 and not self._coordinator.has_space(more, request.client_host):
             raise GroupError(
                 errors.GROUP_MAX_SIZE_REACHED, "The coordinator has reached its memory limit for group members."
             )
 
-    def _add(self, ask: Ask) -> AnyMember:
-        member = self._new_member(ask.member_id)
-        member.instance_id, member.client_id, member.client_host = ask.instance_id, ask.client_id, ask.client_host
+    def _add(self, request: AnyHeartbeat) -> AnyMember:
+        member = self._new_member(request.member_id)
+        member.instance_id, member.client_id, member.client_host = (
+            request.instance_id,
+            request.client_id,
+            request.client_host,
+        )
         self.roster.add(member)
         self._grown(member.nbytes, member.client_host)
         self._note(member.member_id, self.kinds.member, self.kinds.current)
@@ -276,21 +292,21 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         return member
 
     def _replace(self, static: AnyMember, member_id: str) -> None:
-        """A static member is back under a new id, in its old place: nothing has to move."""
-        goal = self.goals.get(static.member_id)
-        self._set_goal(static.member_id, None)
+        """A static member is back under a new id, and keeps its assignment."""
+        target = self.target_assignment.get(static.member_id)
+        self._set_target(static.member_id, None)
         self._note(static.member_id, *self.kinds.of_member)
         self._grown(len(member_id) - len(static.member_id), static.client_host)
         self.roster.rename(static, member_id)
-        static.epoch = static.previous_epoch = JOINS
-        self._set_goal(member_id, goal)
+        static.epoch = static.previous_epoch = JOIN_EPOCH
+        self._set_target(member_id, target)
         self._note(member_id, *self.kinds.of_member)
 
-    def _update(self, member: AnyMember, ask: Ask) -> bool:
+    def _update(self, member: AnyMember, request: AnyHeartbeat) -> bool:
         """Update the member from its heartbeat. Returns whether anything changed."""
-        said, size, host = member.said, member.nbytes, member.client_host
-        ask.apply_to(member)
-        if said == member.said:
+        metadata, size, host = member.metadata, member.nbytes, member.client_host
+        request.apply_to(member)
+        if metadata == member.metadata:
             return False
         self._grown(-size, host)
         self._grown(member.nbytes, member.client_host)
@@ -299,50 +315,52 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
 
     # ── leaving ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _leave(self, ask: Ask, now: float) -> MembershipResult[AnyUnit]:
-        member = self._known(ask)
-        if ask.epoch == PAUSES:  # it keeps its assignment until its session expires, but what it was revoking is freed
-            member.epoch, member.heard_at, member.revoke_until = PAUSES, now, NEVER
+    def _leave(self, request: AnyHeartbeat, now: float) -> MembershipResult[AnyUnit]:
+        member = self._require_member(request)
+        if (
+            request.epoch == STATIC_LEAVE_EPOCH
+        ):  # it keeps its assignment until its session expires, but what it was revoking is freed
+            member.epoch, member.heard_at, member.revoke_until = STATIC_LEAVE_EPOCH, now, NEVER
             member.state = ReconciliationState.STABLE
             self.roster.free_revoked(member)
             self._note(member.member_id, self.kinds.current)
         else:
             self.remove(member)
-        self._go_on(now)
-        return MembershipResult(ask.member_id, ask.epoch)
+        self._update_epoch(now)
+        return MembershipResult(request.member_id, request.epoch)
 
     def remove(self, member: AnyMember) -> None:
-        """Remove a member. Others get its places with the next assignment."""
+        """Remove a member. Others get its partitions with the next assignment."""
         self.roster.remove(member)
         self._grown(-member.nbytes, member.client_host)
-        self._set_goal(member.member_id, None)
+        self._set_target(member.member_id, None)
         self._note(member.member_id, *self.kinds.of_member)
         self._changed, self._seen_version = True, -1
-        self._wake(0.0)
+        self._wake_by(0.0)
 
     # ── assignments ─────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _go_on(self, now: float) -> None:
+    def _update_epoch(self, now: float) -> None:
         """Begin a new epoch if anything has changed, and compute its assignment if it is time for that."""
         self._check_topics()
         if self._changed:
             self._changed = False
             self.epoch = self._next_epoch()
             self._note_group()
-        if self.epoch == self.goal_epoch or self._computing or not self.live:
+        if self.epoch == self.assignment_epoch or self._computing or not self.live:
             return
         if now < self._assign_at:
-            self._wake(self._assign_at)
+            self._wake_by(self._assign_at)
             return
         self._computing = True
-        task = self._task()
-        self._coordinator.assign(task, partial(self._assigned, task))
+        task = self._assignment_task()
+        self._coordinator.assign(task, partial(self._assignment_computed, task))
 
     def _next_epoch(self) -> int:
         """The epoch after the current one. It wraps, and skips `FIRST_EPOCH`, which marks an unused group."""
         return (self.epoch if self.epoch < MAX_COUNTER else FIRST_EPOCH) + 1
 
-    def _needed(self) -> frozenset[str]:
+    def _required_topics(self) -> frozenset[str]:
         """The topics that assignments depend on."""
         return self.subscribed()
 
@@ -351,34 +369,36 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         version = self._coordinator.topics_version()
         if version != self._seen_version:
             self._seen_version = version
-            found = hash_topics(self._needed(), self._coordinator.topic)
+            found = hash_topics(self._required_topics(), self._coordinator.topic)
             if found != self.topics_hash:
                 self.topics_hash, self._changed = found, True
 
-    def _assigned(self, task: AssignmentTask[AnyUnit], goals: Mapping[str, frozenset[AnyUnit]]) -> None:
-        """An assignment is computed.
-        If the group has changed meanwhile, it is worth nothing, and the next one is due."""
+    def _assignment_computed(
+        self, task: AssignmentTask[AnyUnit], target_assignment: Mapping[str, frozenset[AnyUnit]]
+    ) -> None:
+        """Install a computed target assignment.
+        If the group has changed meanwhile, it is discarded, and the next one is due."""
         self._computing = False
         now = self._coordinator.now()
         if task.epoch != self.epoch or self._refusal:
-            self._wake(now)
+            self._wake_by(now)
             return
-        for member_id, goal in goals.items():
-            self._set_goal(member_id, goal)
-        self.goal_epoch, self._assign_at = task.epoch, now + self.settings.interval_s
-        self._journal.note(RecordName(self.kinds.goal))
+        for member_id, target in target_assignment.items():
+            self._set_target(member_id, target)
+        self.assignment_epoch, self._assign_at = task.epoch, now + self.settings.interval_s
+        self._journal.note(RecordName(self.kinds.target))
 
-    def _set_goal(self, member_id: str, goal: frozenset[AnyUnit] | None) -> None:
-        before = self.goals.pop(member_id, None)
-        if goal is not None:
-            self.goals[member_id] = goal
-        if before != goal:
-            self._grown(PARTITION_BYTES * (len(goal or ()) - len(before or ())))
-            self._note(member_id, self.kinds.member_goal)
+    def _set_target(self, member_id: str, target: frozenset[AnyUnit] | None) -> None:
+        before = self.target_assignment.pop(member_id, None)
+        if target is not None:
+            self.target_assignment[member_id] = target
+        if before != target:
+            self._grown(PARTITION_BYTES * (len(target or ()) - len(before or ())))
+            self._note(member_id, self.kinds.member_target)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _wake(self, at: float) -> None:
+    def _wake_by(self, at: float) -> None:
         if at < self.wake_at:
             self.wake_at = at
             self._coordinator.alarm(self, at)
@@ -393,13 +413,13 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
             if ends <= now:
                 self.remove(member)
             else:
-                self._wake(ends)
-        if self._goes_on_as_it_is():
-            self._go_on(now)
+                self._wake_by(ends)
+        if self._keeps_its_protocol():
+            self._update_epoch(now)
             self._journal.write(lambda _failed: None)
 
-    def _goes_on_as_it_is(self) -> bool:
-        """False if another group has just taken the place of this one."""
+    def _keeps_its_protocol(self) -> bool:
+        """False if the group has just been converted to another protocol."""
         return True
 
     def abandon(self, code: int) -> None:
@@ -432,9 +452,9 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         return [self.records.encode_key(self.name, name) for name in sorted(self._names())]
 
     def _names(self) -> set[RecordName]:
-        members = {*self.members, *self.goals}
+        members = {*self.members, *self.target_assignment}
         of_members = [RecordName(kind, member_id) for kind in self.kinds.of_member for member_id in members]
-        return {*self._journal.unsaved, RecordName(self.kinds.group), RecordName(self.kinds.goal), *of_members}
+        return {*self._journal.unsaved, RecordName(self.kinds.group), RecordName(self.kinds.target), *of_members}
 
     def _row(self, name: RecordName) -> JournalRow:
         body, key = self._body(name), self.records.encode_key(self.name, name)
@@ -446,10 +466,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         kind, detail = name
         if kind == self.kinds.group:
             return {"epoch": self.epoch, "metadata_hash": self.topics_hash}
-        if kind == self.kinds.goal:
-            return {"epoch": self.goal_epoch, "computed_ms": self._coordinator.wall_ms()}
-        if kind == self.kinds.member_goal:
-            return self._goal_body(self.goals[detail]) if detail in self.goals else None
+        if kind == self.kinds.target:
+            return {"epoch": self.assignment_epoch, "computed_ms": self._coordinator.wall_ms()}
+        if kind == self.kinds.member_target:
+            return self._target_body(self.target_assignment[detail]) if detail in self.target_assignment else None
         member, current = self.roster.get(detail), kind == self.kinds.current
         if member is None:
             return None
@@ -462,8 +482,8 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
         """
         if name.kind == self.kinds.group:
             self.epoch, self.topics_hash = body["epoch"], body.get("metadata_hash", 0)
-        elif name.kind == self.kinds.goal:
-            self.goal_epoch = body["epoch"]
+        elif name.kind == self.kinds.target:
+            self.assignment_epoch = body["epoch"]
         try:
             self._restore(name, body, now)
         except (ValueError, IndexError) as bad:
@@ -475,10 +495,10 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
             self.roster.remove(member)
             self._grown(-member.nbytes, member.client_host)
 
-    def restore_goal(self, member_id: str, goal: frozenset[AnyUnit]) -> None:
-        """A member's goal was read from the log."""
-        self.goals[member_id] = goal
-        self._grown(PARTITION_BYTES * len(goal))
+    def restore_target(self, member_id: str, target: frozenset[AnyUnit]) -> None:
+        """A member's target assignment was read from the log."""
+        self.target_assignment[member_id] = target
+        self._grown(PARTITION_BYTES * len(target))
 
     def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
         """Restore some of a member's fields from the log.
@@ -495,69 +515,7 @@ class AssignedGroup(OffsetsOwner, Generic[Ask, AnyMember, AnyUnit]):
             member.revoke_until = now + self.settings.session_s
         self.roster.add(member)
         self._grown(member.nbytes, member.client_host)
-        self._wake(now + self.settings.session_s)
-
-
-JournalRow = tuple[bytes, bytes | None]
-"""Key and value; None deletes the key."""
-
-
-class Journal:
-    """A group's unwritten changes, and the responses that wait for them to be committed.
-
-    Only the names of changed records are tracked; their content is built when they are written.
-    """
-
-    def __init__(
-        self, encode: Callable[[RecordName], JournalRow], save: Callable[[Sequence[JournalRow], OnSaved], None]
-    ) -> None:
-        self._encode = encode
-        self._save = save
-        self._changed: dict[RecordName, None] = {}
-        self._flights: dict[int, list[OnSaved]] = {}
-        """The callbacks waiting for each written but uncommitted batch, in order."""
-        self._sent: dict[int, list[RecordName]] = {}
-        """The records in each uncommitted batch."""
-        self._serial = 0
-
-    @property
-    def unsaved(self) -> set[RecordName]:
-        """The records that the log does not have yet as they are, or does not have any more."""
-        return {*self._changed, *(name for names in self._sent.values() for name in names)}
-
-    def note(self, *names: RecordName) -> None:
-        """Mark these records as needing to be rewritten."""
-        self._changed.update(dict.fromkeys(names))
-
-    def write(self, then: OnSaved) -> None:
-        """Write what has changed as one batch. `then` is called when this and all that was written before is committed.
-
-        If it could not be written, it is written with the next batch.
-        """
-        if self._changed:
-            self._write(then)
-        elif self._flights:
-            self._flights[next(reversed(self._flights))].append(then)
-        else:
-            then(None)
-
-    def _write(self, then: OnSaved) -> None:
-        names, self._changed = list(self._changed), {}
-        self._serial += 1
-        serial = self._serial
-        self._flights[serial], self._sent[serial] = [then], names
-
-        def stored(failed: GroupError | None) -> None:
-            del self._sent[serial]
-            if failed is not None:
-                self._again(names)
-            for reply in self._flights.pop(serial):
-                reply(failed)
-
-        self._save([self._encode(name) for name in names], stored)
-
-    def _again(self, names: Iterable[RecordName]) -> None:
-        self._changed = dict.fromkeys([*names, *self._changed])
+        self._wake_by(now + self.settings.session_s)
 
 
 # The coordinator's interface to a group with server-side assignment: limits, topics and callbacks.
@@ -588,11 +546,11 @@ class AssignmentTask(Protocol[AnyUnit]):
 
     @property
     def epoch(self) -> int:
-        """The group's. If that has risen meanwhile, the result is worth nothing."""
+        """The group epoch. If that has risen meanwhile, the result is discarded."""
 
     @property
     def size(self) -> int:
-        """Members and places together; the work grows with them."""
+        """Members and partitions together; the work grows with them."""
 
     def run(self) -> dict[str, frozenset[AnyUnit]]:
         """Compute the target assignment, by member ID."""
@@ -630,147 +588,3 @@ class AssignedGroupHost(Protocol):
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether the groups may use `nbytes` more memory, for a member at `client_host` or for offsets."""
-
-
-class RecordKinds(NamedTuple):
-    """The numbers of the records that every such group has."""
-
-    group: int
-    """The group's epoch."""
-    member: int
-    """The record type of a member's metadata."""
-    goal: int
-    """The epoch that all goals were computed for."""
-    member_goal: int
-    current: int
-    """The record type of a member's current assignment."""
-
-    @property
-    def of_member(self) -> tuple[int, int, int]:
-        """The kinds of records that each member has."""
-        return self.member, self.member_goal, self.current
-
-
-class RecordName(NamedTuple):
-    """One record of a group."""
-
-    kind: int
-    detail: str = ""
-    """The member's id, or the pattern; empty if the group has only one such record."""
-
-
-_KEYS = """
-request 0 AssignedGroupKey 99
-  group string
-request 1 AssignedDetailKey 99
-  group string
-  detail string
-"""
-
-
-class RecordFormats:
-    """The records of groups whose coordinator assigns, in ``__consumer_offsets``, as Kafka has them.
-
-    A key begins with the number of its kind. Then come the group's name and, where a kind has one record for each
-    member or pattern, the member's id or the pattern. Values have version 0. A record without a value deletes its key.
-    """
-
-    def __init__(self, values: str, detailed: Collection[int]) -> None:
-        """`values`: the schema of each kind's value, as responses; `detailed`: the kinds whose keys have a detail."""
-        self._records = LogRecords("__consumer_offsets", _KEYS + values)
-        self._detailed = frozenset(detailed)
-
-    def encode_key(self, group: str, name: RecordName) -> bytes:
-        form = ("request", int(name.kind in self._detailed))
-        return self._records.pack(form, name.kind, {"group": group, "detail": name.detail})
-
-    def decode_key(self, data: bytes) -> tuple[str, RecordName] | None:
-        """Decode a key into the group and record name; None for other kinds of key.
-
-        :raises DecodeError: it is corrupt.
-        """
-        kind = self._records.version(data)
-        if ("response", kind) not in self._records.forms:
-            return None
-        body = self._records.unpack({kind: ("request", int(kind in self._detailed))}, data)
-        return body["group"], RecordName(kind, body.get("detail", ""))
-
-    def encode_value(self, kind: int, body: dict[str, Any]) -> bytes:
-        return self._records.pack(("response", kind), 0, body)
-
-    def decode_value(self, kind: int, data: bytes) -> dict[str, Any]:
-        """Decode a record's value. :raises DecodeError: it is corrupt, or has an unknown version."""
-        return self._records.unpack({0: ("response", kind)}, data)
-
-
-# Commits: which members of a group whose coordinator assigns may commit offsets, and read them.
-
-WITH_EPOCHS = 9
-"""First version of OffsetCommit and OffsetFetch whose clients know members' epochs."""
-
-
-def committing_member(
-    group: AssignedGroup[Any, AnyMember, Any],
-    member_id: str,
-    instance_id: str | None,
-    epoch: int,
-    version: int,
-    *,
-    in_transaction: bool,
-) -> AnyMember | None:
-    """The member that commits; None for a tool or a simple consumer, which may while the group has no members.
-    `version` is that of OffsetCommit. Producers that commit in a transaction do not always know a member: they are
-    fenced by their epochs (KIP-447).
-
-    :raises GroupError: it may not.
-    """
-    unnamed = not member_id and instance_id is None
-    if epoch < 0 and (not group.live or (unnamed and in_transaction)):
-        return None
-    member = _member(group, member_id)
-    if member.speaks_classic:
-        if epoch < 0 or is_later(epoch, member.epoch):
-            raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
-        return member
-    if version < WITH_EPOCHS and not in_transaction:
-        text = (
-            f"OffsetCommit version {version} does not support member epochs. "
-            f"Version {WITH_EPOCHS} or newer is required."
-        )
-        raise GroupError(errors.UNSUPPORTED_VERSION, text)
-    if epoch < 0 or is_later(epoch, member.epoch):
-        raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
-    return member
-
-
-def may_commit(member: AssignedMember[AnyUnit], tp: AnyUnit | None, epoch: int) -> bool:
-    """Whether the member may commit an offset for `tp` with the given epoch.
-
-    With its current epoch it may commit any, as in Kafka. With an older one it may if it has owned the partition since
-    then, so that a commit which overlaps a rebalance is not lost.
-    """
-    if epoch == member.epoch:
-        return True
-    since = member.held_since(tp) if tp is not None else None
-    return since is not None and not is_later(since, epoch)
-
-
-def check_reader(group: AssignedGroup[Any, AnyMember, Any], member_id: str | None, epoch: int) -> None:
-    """Validate the member that fetches the group's offsets; tools name none.
-
-    :raises GroupError: it is unknown, or has another epoch.
-    """
-    if not member_id and epoch < 0:
-        return
-    member = _member(group, member_id or "")
-    if epoch != member.epoch and member.speaks_classic:
-        raise GroupError(errors.ILLEGAL_GENERATION, f"The member has generation {member.epoch}, not {epoch}.")
-    if epoch != member.epoch:
-        raise GroupError(errors.STALE_MEMBER_EPOCH, f"The member has epoch {member.epoch}, not {epoch}.")
-
-
-def _member(group: AssignedGroup[Any, AnyMember, Any], member_id: str) -> AnyMember:
-    member = group.roster.get(member_id)
-    if member is None:
-        raise GroupError(errors.UNKNOWN_MEMBER_ID, f"Member {member_id} is not a member of group {group.name}.")
-    return member

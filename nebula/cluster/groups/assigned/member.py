@@ -16,8 +16,8 @@ from nebula.cluster.groups.group_error import GroupError
 from nebula.wire import errors
 
 NEVER = float("inf")
-JOINS, LEAVES, PAUSES = 0, -1, -2
-"""Epochs that a heartbeat names to join, to leave, and for a static member to leave for a while."""
+JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH = 0, -1, -2
+"""Epochs that a heartbeat names to join, to leave, and to leave temporarily as a static member."""
 MEMBER_BYTES = 1_500
 """The approximate memory of a member, apart from its names and its assignment."""
 PARTITION_BYTES = 250
@@ -27,13 +27,13 @@ AnyUnit = TypeVar("AnyUnit", bound=tuple[Any, ...])
 
 
 class ReconciliationState(IntEnum):
-    """How far a member is on its way to its goal."""
+    """The progress of a member towards its target assignment."""
 
     STABLE = 0
     UNREVOKED = 1
-    """The member still has to revoke places."""
+    """The member still has to revoke partitions."""
     UNRELEASED = 2
-    """The member is waiting for places that others still own."""
+    """The member is waiting for partitions that others still own."""
 
 
 @dataclass(slots=True, eq=False)
@@ -47,30 +47,37 @@ class AssignedMember(Generic[AnyUnit]):
     client_id: str = ""
     client_host: str = ""
     rebalance_ms: int = -1
-    """How long it may take to give places up."""
-    epoch: int = JOINS
-    previous_epoch: int = JOINS
+    """The rebalance timeout, within which the member must revoke partitions."""
+    epoch: int = JOIN_EPOCH
+    previous_epoch: int = JOIN_EPOCH
     """The previous epoch, which the member sends again if a response is lost."""
     state: ReconciliationState = ReconciliationState.STABLE
     assigned: dict[AnyUnit, int] = field(default_factory=dict)
-    """The assigned places, each with the epoch in which it was assigned."""
+    """The assigned partitions, each with the epoch in which it was assigned."""
     revoking: dict[AnyUnit, int] = field(default_factory=dict)
-    """The places to revoke, for which the member may still commit offsets,
+    """The partitions to revoke, for which the member may still commit offsets,
     each with the epoch in which it was assigned."""
     heard_at: float = 0.0
     revoke_until: float = NEVER
-    """When it is removed if it has not given up its places."""
+    """The time at which the member is removed unless it has revoked them."""
     assignment_sent: bool = False
     """Whether the member has been sent its current assignment."""
 
     @property
-    def said(self) -> tuple[object, ...]:
+    def metadata(self) -> tuple[object, ...]:
         """The values stored in the member's metadata record."""
-        return self.instance_id, self.rack, self.client_id, self.client_host, self.rebalance_ms, *self.wants
+        return (
+            self.instance_id,
+            self.rack,
+            self.client_id,
+            self.client_host,
+            self.rebalance_ms,
+            *self.subscription_fields,
+        )
 
     @property
-    def wants(self) -> tuple[object, ...]:
-        """The part of it that is special to the kind of group."""
+    def subscription_fields(self) -> tuple[object, ...]:
+        """The part of `metadata` that is specific to the kind of group."""
         return ()
 
     @property
@@ -82,20 +89,20 @@ class AssignedMember(Generic[AnyUnit]):
     def nbytes(self) -> int:
         """How much memory it takes, about."""
         names = (self.member_id, self.instance_id or "", self.rack or "", self.client_id)
-        return MEMBER_BYTES + sum(map(len, names)) + self.wants_nbytes
+        return MEMBER_BYTES + sum(map(len, names)) + self.subscription_nbytes
 
     @property
-    def wants_nbytes(self) -> int:
-        """How much `wants` takes, about."""
+    def subscription_nbytes(self) -> int:
+        """How much `subscription_fields` takes, about."""
         return 0
 
-    def reach(self, epoch: int) -> None:
+    def set_epoch(self, epoch: int) -> None:
         """Advance the member to `epoch`."""
         if epoch != self.epoch:
             self.previous_epoch, self.epoch = self.epoch, epoch
 
     def held_since(self, tp: AnyUnit) -> int | None:
-        """The epoch in which it got a place that it has; None if it does not have it."""
+        """The epoch in which it got a partition that it has; None if it does not have it."""
         return self.assigned.get(tp, self.revoking.get(tp))
 
     def held(self) -> AbstractSet[AnyUnit]:
@@ -128,21 +135,21 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
         return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
 
     def add(self, member: AnyMember) -> None:
-        """Add a member, or take note of its instance id and places, which were read from the log."""
+        """Add a member, or take note of its instance id and partitions, which were read from the log."""
         self.members[member.member_id] = member
         if member.instance_id is not None:
             self._static[member.instance_id] = member.member_id
         self._take(member, member.held())
 
     def remove(self, member: AnyMember) -> None:
-        """Remove a member. Others may have its places now."""
+        """Remove a member. Others may have its partitions now."""
         del self.members[member.member_id]
         if member.instance_id is not None and self._static.get(member.instance_id) == member.member_id:
             del self._static[member.instance_id]
         self._release(member, member.held())
 
     def rename(self, member: AnyMember, member_id: str) -> None:
-        """Give a static member a new id. It keeps its places."""
+        """Give a static member a new id. It keeps its partitions."""
         self.remove(member)
         member.member_id = member_id
         self.add(member)
@@ -152,10 +159,12 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
         self._release(member, member.revoking)
         member.revoking = {}
 
-    def lead(self, member: AnyMember, epoch: int, goal: frozenset[AnyUnit], owned: frozenset[AnyUnit] | None) -> bool:
-        """Lead a member one step towards its goal (`reconcile`). Returns whether anything about it has changed."""
+    def reconcile_member(
+        self, member: AnyMember, epoch: int, target: frozenset[AnyUnit], owned: frozenset[AnyUnit] | None
+    ) -> bool:
+        """Call `reconcile` for a member, and update the owners. Returns whether the member has changed."""
         before = member.held()
-        if not reconcile(member, epoch, goal, owned, partial(self.free, member)):
+        if not reconcile(member, epoch, target, owned, partial(self.free, member)):
             return False
         after = member.held()
         self._release(member, before - after)
@@ -168,11 +177,11 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
 
     @abstractmethod
     def _take(self, member: AnyMember, partitions: Iterable[AnyUnit]) -> None:
-        """The member has these places now. It may have had some of them before."""
+        """The member has these partitions now. It may have had some of them before."""
 
     @abstractmethod
     def _release(self, member: AnyMember, partitions: Iterable[AnyUnit]) -> None:
-        """The member does not have these places any more."""
+        """The member does not have these partitions any more."""
 
 
 # Reconciliation: a member's next step from its current assignment to its target.
@@ -181,32 +190,32 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
 def reconcile(
     member: AssignedMember[AnyUnit],
     epoch: int,
-    goal: AbstractSet[AnyUnit],
+    target: AbstractSet[AnyUnit],
     owned: AbstractSet[AnyUnit] | None,
     free: Callable[[AnyUnit], bool],
 ) -> bool:
-    """Lead a member one step on. Returns whether anything about it has changed.
+    """Move a member one step towards its target assignment. Returns whether it has changed.
 
-    :param epoch: the one that `goal` was computed for.
-    :param owned: the places that the member has by its own account; None if it did not say.
-    :param free: says whether the member may have a place now.
+    :param epoch: the one that `target` was computed for.
+    :param owned: the partitions that the member reports to own; None if it did not report them.
+    :param free: says whether the member may have a partition now.
     """
-    if member.state is ReconciliationState.STABLE and member.epoch == epoch and member.assigned.keys() <= goal:
+    if member.state is ReconciliationState.STABLE and member.epoch == epoch and member.assigned.keys() <= target:
         return False
     before = member.epoch, member.state, member.assigned, member.revoking
-    given_up = {tp: since for tp, since in member.assigned.items() if tp not in goal}
+    given_up = {tp: since for tp, since in member.assigned.items() if tp not in target}
     revoking = {tp: since for tp, since in (member.revoking | given_up).items() if owned is None or tp in owned}
-    member.assigned = {tp: since for tp, since in member.assigned.items() if tp in goal}
+    member.assigned = {tp: since for tp, since in member.assigned.items() if tp in target}
     member.revoking = revoking
     if revoking:
         member.state = ReconciliationState.UNREVOKED
     else:
-        wanted = sorted(goal - member.assigned.keys())
+        wanted = sorted(target - member.assigned.keys())
         released = [tp for tp in wanted if free(tp)]
         member.assigned |= dict.fromkeys(released, epoch)
         waits = len(released) < len(wanted)
         member.state = ReconciliationState.UNRELEASED if waits else ReconciliationState.STABLE
-        member.reach(epoch)
+        member.set_epoch(epoch)
     return before != (member.epoch, member.state, member.assigned, member.revoking)
 
 
@@ -219,13 +228,13 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyUnit]):
 
     member_id: str
     epoch: int
-    """The member's, or `JOINS`, `LEAVES` or `PAUSES`."""
+    """The member's, or `JOIN_EPOCH`, `LEAVE_EPOCH` or `STATIC_LEAVE_EPOCH`."""
     _: KW_ONLY
     instance_id: str | None = None
     rack: str | None = None
     rebalance_ms: int = -1
     owned: frozenset[AnyUnit] | None = None
-    """The places that the member has now."""
+    """The partitions that the member has now."""
     client_id: str = ""
     client_host: str = ""
 
@@ -251,7 +260,7 @@ class MemberHeartbeat(ABC, Generic[AnyMember, AnyUnit]):
         self._apply_subscription(member)
 
 
-Ask = TypeVar("Ask", bound=MemberHeartbeat[Any, Any])
+AnyHeartbeat = TypeVar("AnyHeartbeat", bound=MemberHeartbeat[Any, Any])
 
 
 class MembershipResult(NamedTuple, Generic[AnyUnit]):
@@ -261,20 +270,20 @@ class MembershipResult(NamedTuple, Generic[AnyUnit]):
     """The member's assignment; None if unchanged."""
 
 
-def check_names(ask: MemberHeartbeat[Any, Any]) -> None:
+def check_names(request: MemberHeartbeat[Any, Any]) -> None:
     """Validate the member's IDs and epoch. :raises GroupError: the request is invalid; the message gives the reason."""
-    for name, value in (("MemberId", ask.member_id), ("InstanceId", ask.instance_id), ("RackId", ask.rack)):
+    for name, value in (("MemberId", request.member_id), ("InstanceId", request.instance_id), ("RackId", request.rack)):
         if value is not None and not value.strip():
             raise GroupError(errors.INVALID_REQUEST, f"{name} can't be empty.")
-    if ask.epoch < PAUSES:
-        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {ask.epoch}; it must be -2 or more.")
-    if ask.epoch == PAUSES and ask.instance_id is None:
+    if request.epoch < STATIC_LEAVE_EPOCH:
+        raise GroupError(errors.INVALID_REQUEST, f"MemberEpoch is {request.epoch}; it must be -2 or more.")
+    if request.epoch == STATIC_LEAVE_EPOCH and request.instance_id is None:
         raise GroupError(errors.INVALID_REQUEST, "MemberEpoch -2 is for static members; InstanceId is missing.")
 
 
-def is_leaving(ask: MemberHeartbeat[Any, Any]) -> bool:
+def is_leaving(request: MemberHeartbeat[Any, Any]) -> bool:
     """Whether the member leaves with this heartbeat, permanently or temporarily."""
-    return ask.epoch in (LEAVES, PAUSES)
+    return request.epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH)
 
 
 class ConsumedTopic(NamedTuple):

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial
@@ -14,11 +12,11 @@ from nebula.cluster.groups.classic.member import (
     GroupMember,
     JoinRequest,
     JoinResult,
-    Protocols,
     SyncResult,
-    called,
+    short_name,
     topics_of,
 )
+from nebula.cluster.groups.classic.roster import Roster
 from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved, answer_if_saved
 from nebula.cluster.groups.offsets import OffsetLimits, OffsetsOwner
 from nebula.cluster.groups.rebalances import Cause, Rebalance, RebalanceLog
@@ -101,10 +99,10 @@ class Group(OffsetsOwner):
     @property
     def unused(self) -> bool:
         """Whether the group has no members, no pending members, and no offsets that are being committed or deleted."""
-        return self.state == EMPTY and not (self.roster.pending or self.offsets.flying or self.offsets.waiting)
+        return self.state == EMPTY and not (self.roster.pending or self.offsets.in_flight or self.offsets.waiting)
 
     @property
-    def patience(self) -> float:
+    def rebalance_deadline(self) -> float:
         """The time at which a rebalance proceeds without the members that it is waiting for."""
         return self._sync_until if self.state == COMPLETING else max(self._initial_until, self._deadline)
 
@@ -118,78 +116,78 @@ class Group(OffsetsOwner):
 
     # ── JoinGroup ───────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def join(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
+    def join(self, request: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         """Handle a JoinGroup: a member wants to take part in the next generation. :raises GroupError: it may not."""
         self._check_alive()
-        self._settings.check_session(ask.session_ms)
-        if ask.member_id:
-            self._rejoin(ask, now, reply)
+        self._settings.check_session(request.session_ms)
+        if request.member_id:
+            self._rejoin(request, now, reply)
         else:
-            self._join_new(ask, now, reply)
+            self._join_new(request, now, reply)
 
-    def _join_new(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
-        known = self.roster.of_instance(ask.instance_id)
-        self._check_ask(ask, known)
-        member_id = f"{(ask.instance_id or ask.client_id)[:NAME_MAX]}-{self._host.new_id()}"
+    def _join_new(self, request: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
+        known = self.roster.of_instance(request.instance_id)
+        self._check_join(request, known)
+        member_id = f"{(request.instance_id or request.client_id)[:NAME_MAX]}-{self._host.new_id()}"
         if known is not None:
-            self._replace(known, member_id, ask, now, reply)
+            self._replace(known, member_id, request, now, reply)
             return
         if len(self.roster) + len(self.roster.pending) >= self._settings.max_size:
             raise GroupError(errors.GROUP_MAX_SIZE_REACHED)
-        if ask.require_id and ask.instance_id is None:
-            self.roster.pending[member_id] = until = now + ask.session_ms / 1000
+        if request.require_id and request.instance_id is None:
+            self.roster.pending[member_id] = until = now + request.session_ms / 1000
             self._ids_until = now + ID_GRACE_S
-            self._wake(min(until, self._ids_until))
+            self._wake_by(min(until, self._ids_until))
             raise GroupError(errors.MEMBER_ID_REQUIRED, member_id=member_id)
-        self._add(member_id, ask, now, reply)
+        self._add(member_id, request, now, reply)
 
-    def _rejoin(self, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
-        if ask.member_id in self.roster.pending:
-            self._check_ask(ask)
-            del self.roster.pending[ask.member_id]
-            self._add(ask.member_id, ask, now, reply)
+    def _rejoin(self, request: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
+        if request.member_id in self.roster.pending:
+            self._check_join(request)
+            del self.roster.pending[request.member_id]
+            self._add(request.member_id, request, now, reply)
             return
-        member = self.roster.get(ask.member_id, ask.instance_id)
-        self._check_ask(ask, member)
+        member = self.roster.get(request.member_id, request.instance_id)
+        self._check_join(request, member)
         member.heard_at = now
-        unchanged = member.protocols == ask.protocols
+        unchanged = member.protocols == request.protocols
         if self.state == PREPARING:
-            self._update(member, ask, reply)
+            self._update(member, request, reply)
             self._complete_if_ready(now)
         elif unchanged and (
             self.state == COMPLETING or (self.state == STABLE and self.leader not in (None, member.member_id))
         ):
             reply(self._joined(member))
         else:
-            why = self._why(member, unchanged or self._asks_the_same(member, ask), ask.reason)
-            self._update(member, ask, reply)
+            why = self._rejoin_reason(member, unchanged or self._has_same_subscription(member, request), request.reason)
+            self._update(member, request, reply)
             self.prepare(Cause.REJOINED, why, now)
 
-    def _why(self, member: GroupMember, same: bool, reason: str) -> str:
+    def _rejoin_reason(self, member: GroupMember, same: bool, reason: str) -> str:
         what = "rejoined" if same else "rejoined with a different subscription"
         leads = "leader " if member.member_id == self.leader else "member "
-        return f"{leads}{called(member.member_id)} {what}{': ' + reason if reason else ''}"
+        return f"{leads}{short_name(member.member_id)} {what}{': ' + reason if reason else ''}"
 
-    def _add(self, member_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
+    def _add(self, member_id: str, request: JoinRequest, now: float, reply: GroupReply[JoinResult]) -> None:
         self.roster.add(
             GroupMember(
                 member_id,
-                ask.instance_id,
-                ask.client_id,
-                ask.client_host,
-                ask.session_ms,
-                ask.rebalance_ms,
-                ask.protocols,
+                request.instance_id,
+                request.client_id,
+                request.client_host,
+                request.session_ms,
+                request.rebalance_ms,
+                request.protocols,
                 heard_at=now,
                 on_joined=reply,
-                line=ask.line,
+                line=request.line,
             )
         )
         if self.state == EMPTY:
-            self.protocol_type = ask.protocol_type
+            self.protocol_type = request.protocol_type
         text = (
-            f"new member {called(member_id)} from "
-            f"{ask.client_host.lstrip('/')}{': ' + ask.reason if ask.reason else ''}"
+            f"new member {short_name(member_id)} from "
+            f"{request.client_host.lstrip('/')}{': ' + request.reason if request.reason else ''}"
         )
         if self.state != PREPARING:
             self.prepare(Cause.JOINED, text, now)
@@ -199,65 +197,67 @@ class Group(OffsetsOwner):
             self._initial_until = min(now + self._settings.initial_delay_s, self._deadline)
         self._complete_if_ready(now)
 
-    def _update(self, member: GroupMember, ask: JoinRequest, reply: GroupReply[JoinResult] | None) -> None:
+    def _update(self, member: GroupMember, request: JoinRequest, reply: GroupReply[JoinResult] | None) -> None:
         member.answer_join(GroupError(errors.REBALANCE_IN_PROGRESS, member_id=member.member_id))  # to its older try
-        self.roster.update(member, ask)
+        self.roster.update(member, request)
         member.on_joined = reply
 
     def _replace(
-        self, member: GroupMember, new_id: str, ask: JoinRequest, now: float, reply: GroupReply[JoinResult]
+        self, member: GroupMember, new_id: str, request: JoinRequest, now: float, reply: GroupReply[JoinResult]
     ) -> None:
         """A static member came back under a new id: the old one is fenced (KIP-345)."""
         before = self.leader
-        same = self.state == STABLE and self._asks_the_same(member, ask)
+        same = self.state == STABLE and self._has_same_subscription(member, request)
         member.refuse(errors.FENCED_INSTANCE_ID)
         if self.leader == member.member_id:
             self.leader = new_id
         self.roster.rename(member, new_id)
         member.heard_at = now
-        self._update(member, ask, None if same else reply)
+        self._update(member, request, None if same else reply)
         if not same:
             if self.state == PREPARING:
                 self._complete_if_ready(now)
             else:
-                self.prepare(Cause.RETURNED, f"static member {ask.instance_id} rejoined as {called(new_id)}", now)
+                self.prepare(
+                    Cause.RETURNED, f"static member {request.instance_id} rejoined as {short_name(new_id)}", now
+                )
             return
-        if ask.can_skip:
+        if request.can_skip:
             response = self._joined(member)._replace(skip_assignment=self.leader == new_id)
         else:  # with the old id as the leader, the client asks for its assignment and does not make one (KIP-814)
             response = self._joined(member)._replace(leader=before or "", members=())
         self._host.persist(self, answer_if_saved(reply, response, new_id))
 
-    def _asks_the_same(self, member: GroupMember, ask: JoinRequest) -> bool:
+    def _has_same_subscription(self, member: GroupMember, request: JoinRequest) -> bool:
         """Whether a rebalance would have the same result.
         Only topics are compared, because a restarted member owns no partitions."""
-        old, new = self._topics(member.protocols), self._topics(ask.protocols)
-        own = next((name for name, _ in ask.protocols if name == self.protocol), None)
+        old, new = self._topics(member.protocols), self._topics(request.protocols)
+        own = next((name for name, _ in request.protocols if name == self.protocol), None)
         return own is not None and old == new
 
     def _topics(self, protocols: tuple[tuple[str, bytes], ...]) -> frozenset[str] | None:
         metadata = next((metadata for name, metadata in protocols if name == self.protocol), b"")
         return topics_of(metadata) if self.protocol_type == CONSUMER else None
 
-    def _check_ask(self, ask: JoinRequest, asker: GroupMember | None = None) -> None:
+    def _check_join(self, request: JoinRequest, requester: GroupMember | None = None) -> None:
         """Validate a JoinGroup.
 
         :raises GroupError: the member shares no protocol with the group, or would exceed its limits.
         """
-        if not ask.protocol_type or not ask.protocols:
+        if not request.protocol_type or not request.protocols:
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
-        alone = len(self.roster) == (asker is not None)
-        if not alone and (ask.protocol_type != self.protocol_type or not self.roster.agrees(ask, asker)):
+        alone = len(self.roster) == (requester is not None)
+        if not alone and (request.protocol_type != self.protocol_type or not self.roster.agrees(request, requester)):
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
-        before = asker.nbytes if asker is not None else 0
-        size, limits = ask.nbytes, self._settings
-        times = limits.growth if asker is not None else 1
+        before = requester.nbytes if requester is not None else 0
+        size, limits = request.nbytes, self._settings
+        times = limits.growth if requester is not None else 1
         whole = self.roster.nbytes + size - before
         if size > times * limits.member_bytes_max or whole > times * limits.group_bytes_max:
             raise GroupError(
                 errors.MESSAGE_TOO_LARGE, f"{size} bytes of metadata exceed the limit of group {self.name}"
             )
-        if size > before and not self._host.has_space(size - before, ask.client_host):
+        if size > before and not self._host.has_space(size - before, request.client_host):
             raise GroupError(
                 errors.GROUP_MAX_SIZE_REACHED, f"{size} more bytes would exceed the coordinator's memory limit"
             )
@@ -276,7 +276,7 @@ class Group(OffsetsOwner):
         self._sync_until = NEVER
         self._deadline = now + self._longest_s()
         self._initial_until = min(now + self._settings.initial_delay_s, self._deadline) if first else 0.0
-        self._wake(self._deadline)
+        self._wake_by(self._deadline)
         for member in list(self.roster):
             member.answer_sync(GroupError(errors.REBALANCE_IN_PROGRESS))
         self._complete_if_ready(now)
@@ -288,7 +288,7 @@ class Group(OffsetsOwner):
         if self._rebalance is not None:
             self._rebalance.note(text)
 
-    def _over(self, now: float) -> None:
+    def _end_rebalance(self, now: float) -> None:
         rebalance, self._rebalance = self._rebalance, None
         if rebalance is not None:
             self._host.rebalances.end(rebalance, len(self.roster), now)
@@ -297,11 +297,11 @@ class Group(OffsetsOwner):
         if self.state != PREPARING:
             return
         if now < self._initial_until:
-            self._wake(self._initial_until)
+            self._wake_by(self._initial_until)
             return
         coming = self.roster.pending and now < self._ids_until
         if coming:
-            self._wake(self._ids_until)
+            self._wake_by(self._ids_until)
         missing = coming or any(member.on_joined is None for member in self.roster)
         if not missing or now >= self._deadline:
             self._complete(now)
@@ -309,12 +309,12 @@ class Group(OffsetsOwner):
     def _complete(self, now: float) -> None:
         """Begin a new generation with the members that have joined."""
         for member in [m for m in self.roster if m.on_joined is None and m.instance_id is None]:
-            self._note(f"member {called(member.member_id)} did not rejoin in time")
+            self._note(f"member {short_name(member.member_id)} did not rejoin in time")
             self._forget(member)
         joined = [member for member in self.roster if member.on_joined is not None]
         if self.roster.members and not joined:  # only static members, and none has joined: their sessions decide
             self._deadline = now + max(self._longest_s(), 1.0)
-            self._wake(self._deadline)
+            self._wake_by(self._deadline)
             return
         self.generation = wrap_counter(self.generation + 1)
         self._left_topics = frozenset()
@@ -322,20 +322,20 @@ class Group(OffsetsOwner):
             self._move(GroupTransition.NOBODY_JOINED)
             self.protocol = self.leader = None
             self._host.persist(self, lambda _failed: None)
-            self._over(now)
+            self._end_rebalance(now)
             return
         self.protocol = self.roster.vote()
         present = [member.member_id for member in joined if not member.gone] or [joined[0].member_id]
         self.leader = self.leader if self.leader in present else present[0]
         self._move(GroupTransition.MEMBERS_JOINED)
         self._sync_until = now + self._longest_s()
-        self._wake(self._sync_until)
+        self._wake_by(self._sync_until)
         if self._rebalance is not None:
             self._rebalance.joined = now
         for member in joined:
             member.answered(now)
             member.synced = False
-            self._wake(member.expires_at)
+            self._wake_by(member.expires_at)
         for member in joined:
             member.answer_join(self._joined(member))
 
@@ -378,7 +378,7 @@ class Group(OffsetsOwner):
         size = sum(len(key) + len(value) for key, value in assignments.items())
         if member_id == self.leader and (size > self._settings.group_bytes_max or not self._host.has_space(size)):
             reply(GroupError(errors.MESSAGE_TOO_LARGE))  # the member is removed, or it would lead and fail again
-            self._remove(member, Cause.OTHER, f"leader {called(member_id)} sent assignments of {size} bytes", now)
+            self._remove(member, Cause.OTHER, f"leader {short_name(member_id)} sent assignments of {size} bytes", now)
             return
         member.on_synced = reply
         if member_id == self.leader:
@@ -404,10 +404,10 @@ class Group(OffsetsOwner):
             self.prepare(Cause.OTHER, f"the assignment could not be committed (error {failed.kafka_code})", now)
             return
         self._move(GroupTransition.ASSIGNMENT_COMMITTED)
-        self._over(now)
+        self._end_rebalance(now)
         for member in [member for member in self.roster if member.on_synced is not None]:
             member.answered(now)
-            self._wake(member.expires_at)
+            self._wake_by(member.expires_at)
             member.answer_sync(self._synced(member))
 
     def _current(self, member_id: str, instance_id: str | None, generation: int) -> GroupMember:
@@ -437,7 +437,7 @@ class Group(OffsetsOwner):
             return
         known = self.roster.of_instance(instance_id) if not member_id else None
         member = known or self.roster.get(member_id, instance_id)
-        text = f"member {called(member.member_id)} left{': ' + reason if reason else ''}"
+        text = f"member {short_name(member.member_id)} left{': ' + reason if reason else ''}"
         self._remove(member, Cause.LEFT, text, now)
 
     def _forget(self, member: GroupMember) -> None:
@@ -458,7 +458,7 @@ class Group(OffsetsOwner):
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _wake(self, at: float) -> None:
+    def _wake_by(self, at: float) -> None:
         if at < self.wake_at:
             self.wake_at = at
             self._host.alarm(self, at)
@@ -472,8 +472,8 @@ class Group(OffsetsOwner):
         for member_id in [member_id for member_id, until in pending.items() if until <= now]:
             del pending[member_id]
         for member in list(self.roster):
-            if member.silent(now) and self.roster.same(member):
-                silence = f"member {called(member.member_id)} sent no heartbeat for {now - member.heard_at:.1f} s"
+            if member.is_expired(now) and self.roster.same(member):
+                silence = f"member {short_name(member.member_id)} sent no heartbeat for {now - member.heard_at:.1f} s"
                 self._remove(member, Cause.SESSION, silence, now)
         if now >= self._sync_until and self.state in (COMPLETING, STABLE):
             self._drop_unsynced(now)
@@ -491,7 +491,7 @@ class Group(OffsetsOwner):
             self._remove(late[0], Cause.SYNC, f"no SyncGroup in time from {names}", now)
 
     def _set_wake(self, now: float) -> None:
-        times = [member.look_at(now) for member in self.roster]
+        times = [member.next_check_at(now) for member in self.roster]
         times += self.roster.pending.values()
         if self.state == PREPARING:
             times += [self._deadline, self._initial_until, self._ids_until]
@@ -499,7 +499,7 @@ class Group(OffsetsOwner):
             times.append(self._sync_until)
         at = min((at for at in times if at > now), default=NEVER)
         if at < NEVER:
-            self._wake(at)
+            self._wake_by(at)
 
     def abandon(self, code: int) -> None:
         """Fail all pending requests with `code`, because another node coordinates the group now."""
@@ -553,8 +553,8 @@ class Group(OffsetsOwner):
         counts by itself. A member that reads a quiet topic commits nothing, so its subscription counts."""
         if self.state == STABLE and self.protocol_type == CONSUMER:
             return self.subscribed()
-        silent = self.state == EMPTY and not self.roster.pending and self.since_ms <= since_ms
-        return frozenset() if silent else None
+        is_expired = self.state == EMPTY and not self.roster.pending and self.since_ms <= since_ms
+        return frozenset() if is_expired else None
 
     # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
 
@@ -617,125 +617,6 @@ class Host(Protocol):
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether the groups may use `nbytes` more memory, for a member at `client_host` or for offsets."""
-
-
-MEMBER = 900
-"""Bytes of memory that a member takes beside its own data and its assignment, as measured."""
-
-
-class Roster:
-    """The members of a group, their ids, and the protocols that all of them know.
-
-    It counts how many know each protocol, so a join costs the same in a group of 2 and of 2,000.
-    """
-
-    def __init__(self, grown: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
-        """`grown` is called with the number of bytes by which the members' memory grows or shrinks,
-        and with the client's address."""
-        self._grown = grown
-        self.members: dict[str, GroupMember] = {}
-        self.pending: dict[str, float] = {}
-        """Member ids that were given out and not used yet (KIP-394) -> when they expire."""
-        self._static: dict[str, str] = {}
-        self._knowing: Counter[str] = Counter()
-        """Protocol → how many members know it."""
-        self.nbytes = 0
-        """How many bytes all members have sent about themselves."""
-
-    def __len__(self) -> int:
-        return len(self.members)
-
-    def __iter__(self) -> Iterator[GroupMember]:
-        return iter(self.members.values())
-
-    # ── finding ─────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def get(self, member_id: str, instance_id: str | None) -> GroupMember:
-        """Find a member. :raises GroupError: it is unknown, or fenced by another process with the same instance id."""
-        if instance_id is not None:
-            known = self._static.get(instance_id)
-            if known is None:
-                raise GroupError(errors.UNKNOWN_MEMBER_ID)
-            if known != member_id:
-                raise GroupError(errors.FENCED_INSTANCE_ID)
-        member = self.members.get(member_id)
-        if member is None:
-            raise GroupError(errors.UNKNOWN_MEMBER_ID)
-        return member
-
-    def of_instance(self, instance_id: str | None) -> GroupMember | None:
-        return self.members.get(self._static.get(instance_id, "")) if instance_id is not None else None
-
-    def same(self, member: GroupMember) -> bool:
-        """Whether `member` still holds its member ID."""
-        return self.members.get(member.member_id) is member
-
-    # ── changing ────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def add(self, member: GroupMember) -> None:
-        self.members[member.member_id] = member
-        if member.instance_id is not None:
-            self._static[member.instance_id] = member.member_id
-        self.nbytes += member.nbytes
-        self._grown(MEMBER + member.nbytes + len(member.assignment), member.client_host)
-        self._count(member.protocols, 1)
-
-    def remove(self, member: GroupMember) -> None:
-        del self.members[member.member_id]
-        if member.instance_id is not None:
-            self._static.pop(member.instance_id, None)
-        self.nbytes -= member.nbytes
-        self._grown(-(MEMBER + member.nbytes + len(member.assignment)), member.client_host)
-        self._count(member.protocols, -1)
-
-    def assign(self, assignments: Mapping[str, bytes]) -> None:
-        """Set what each member reads; `assignments` has it by member id."""
-        for member in self:
-            before, member.assignment = len(member.assignment), assignments.get(member.member_id, b"")
-            self._grown(len(member.assignment) - before, member.client_host)
-
-    def update(self, member: GroupMember, ask: JoinRequest) -> None:
-        """Update a member from its new JoinGroup request."""
-        before = member.nbytes
-        self._grown(-(MEMBER + before + len(member.assignment)), member.client_host)
-        self._count(member.protocols, -1)
-        member.client_id, member.client_host = ask.client_id, ask.client_host
-        member.session_ms, member.rebalance_ms, member.protocols = ask.session_ms, ask.rebalance_ms, ask.protocols
-        member.line = ask.line
-        self._count(member.protocols, 1)
-        self.nbytes += member.nbytes - before
-        self._grown(MEMBER + member.nbytes + len(member.assignment), member.client_host)
-
-    def rename(self, member: GroupMember, member_id: str) -> None:
-        """Give a static member a new id. It keeps its place in the order of members."""
-        old = member.member_id
-        self.members = {member_id if key == old else key: value for key, value in self.members.items()}
-        member.member_id = member_id
-        self._static[str(member.instance_id)] = member_id
-
-    def clear(self) -> None:
-        for member in list(self):
-            self.remove(member)
-
-    def _count(self, protocols: Protocols, step: int) -> None:
-        for name in {name for name, _ in protocols}:
-            self._knowing[name] += step
-            if not self._knowing[name]:
-                del self._knowing[name]
-
-    # ── protocols ───────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def agrees(self, ask: JoinRequest, asker: GroupMember | None = None) -> bool:
-        """Whether all members would still have a protocol in common if this request were accepted."""
-        own = {name for name, _ in asker.protocols} if asker is not None else set()
-        others = len(self.members) - (asker is not None)
-        return any(self._knowing[name] - (name in own) == others for name, _ in ask.protocols)
-
-    def vote(self) -> str:
-        """The protocol that most members prefer, among those that all support. Never called without members."""
-        common = {name for name, count in self._knowing.items() if count == len(self.members)}
-        votes = Counter(next(name for name, _ in member.protocols if name in common) for member in self)
-        return max(sorted(votes), key=votes.__getitem__)
 
 
 # A group as a record of the log: written when a generation is settled, and read by the next coordinator.

@@ -14,7 +14,7 @@ LIVENESS_CHECK_S = 1.0
 RANDOM = re.compile(r"(?<=-[0-9a-f]{6})[0-9a-f]{26}$")
 
 
-def called(member_id: str) -> str:
+def short_name(member_id: str) -> str:
     """A member in a message. Six of the 32 random digits at the end of its id are enough to find it."""
     return RANDOM.sub("", member_id)
 
@@ -119,11 +119,11 @@ class GroupMember:
         """Whether the connection of the member's latest request has closed, so that no response can reach it."""
         return self.line is not None and not self.line.open
 
-    def silent(self, now: float) -> bool:
+    def is_expired(self, now: float) -> bool:
         """Whether the session has expired. It does not expire while a connected member waits for a response."""
         return self.expires_at <= now and (self.gone or not self.waiting)
 
-    def look_at(self, now: float) -> float:
+    def next_check_at(self, now: float) -> float:
         """The time of the member's next liveness check."""
         return self.expires_at if self.expires_at > now else now + LIVENESS_CHECK_S
 

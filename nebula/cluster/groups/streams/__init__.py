@@ -4,7 +4,7 @@
 topology. Tasks follow from that and from the topics that it reads, and they run once the coordinator has created all
 its internal topics.
 
-- `group`: the state machine, task assignment, and the records of such a group.
+- `group`: the state machine, and the records of such a group. `assignor`: the sticky task assignor.
 - `topology`: an application's topology, and its check against the existing topics.
 - `member`: members, tasks and heartbeats.
 """

@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
-from heapq import heappop, heappush
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar
 
 from nebula.cluster.groups.assigned import AssignedGroup, MembershipResult
-from nebula.cluster.groups.assigned.group import (
-    AssignedGroupHost,
-    AssignedGroupSettings,
-    AssignmentTask,
-    RecordFormats,
-    RecordKinds,
-    RecordName,
-)
+from nebula.cluster.groups.assigned.group import AssignedGroupHost, AssignedGroupSettings, AssignmentTask
 from nebula.cluster.groups.assigned.member import AssignedRoster, ReconciliationState
+from nebula.cluster.groups.assigned.records import RecordFormats, RecordKinds, RecordName
 from nebula.cluster.groups.group_error import GroupError
+from nebula.cluster.groups.streams.assignor import TaskClient, assign_tasks
 from nebula.cluster.groups.streams.member import (
     StreamsEndpoint,
     StreamsHeartbeat,
@@ -46,15 +40,15 @@ class StreamsRecordKind(IntEnum):
 
     GROUP = 17
     MEMBER = 19
-    GOAL = 20
-    MEMBER_GOAL = 21
+    TARGET = 20
+    MEMBER_TARGET = 21
     CURRENT = 22
     TOPOLOGY = 23
     """The record type of the application's topology."""
 
 
 STREAMS_KINDS = RecordKinds(
-    StreamsRecordKind.GROUP, StreamsRecordKind.MEMBER, StreamsRecordKind.GOAL, StreamsRecordKind.MEMBER_GOAL,
+    StreamsRecordKind.GROUP, StreamsRecordKind.MEMBER, StreamsRecordKind.TARGET, StreamsRecordKind.MEMBER_TARGET,
     StreamsRecordKind.CURRENT,
 )  # fmt: skip
 _TASKS = """
@@ -92,10 +86,10 @@ response 19 StreamsMemberValue 0
   tags []
     key string
     value string
-response 20 StreamsGoalValue 0
+response 20 StreamsTargetValue 0
   epoch int32
   computed_ms int64 0+ tag 0 0+
-response 21 StreamsMemberGoalValue 0
+response 21 StreamsMemberTargetValue 0
   active []{_TASKS}
   standby []{_TASKS}
   warmup []{_TASKS}
@@ -197,7 +191,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
                 f"{self.topology.epoch}."
             )
             rows.append(StatusRow(StreamsStatus.STALE_TOPOLOGY, text))
-        if self.epoch != self.goal_epoch:
+        if self.epoch != self.assignment_epoch:
             text = f"Assignment delayed due to the configured {self._delay}."
             rows.append(StatusRow(StreamsStatus.ASSIGNMENT_DELAYED, text))
         if self.topics.problem is not None:
@@ -213,34 +207,34 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _check(self, ask: StreamsHeartbeat) -> None:
-        check_streams_heartbeat(ask)
+    def _check(self, request: StreamsHeartbeat) -> None:
+        check_streams_heartbeat(request)
 
-    def beat(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
-        """Process the heartbeat of a joining or existing member, and advance it towards its goal. The result is valid
-        `when_saved`.
+    def process_heartbeat(self, request: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
+        """Process the heartbeat of a joining or existing member, and advance it towards its target assignment.
+        The result is valid `when_saved`.
 
         :raises GroupError: the heartbeat is refused.
         """
         if not self.live:  # others start at the same time, and each would move tasks
             self._assign_at = max(self._assign_at, now + self.settings.initial_delay_s)
             self._delay = "initial rebalance delay"
-        response = super().beat(ask, now)
-        if ask.shutdown:
-            self._shutdown_by = self._shutdown_by or ask.member_id
-        if response.assigned is not None and self.members[ask.member_id].endpoint is not None:
+        response = super().process_heartbeat(request, now)
+        if request.shutdown:
+            self._shutdown_by = self._shutdown_by or request.member_id
+        if response.assigned is not None and self.members[request.member_id].endpoint is not None:
             self.endpoint_epoch = wrap_counter(self.endpoint_epoch + 1)
         return response
 
-    def _leave(self, ask: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
-        response = super()._leave(ask, now)
-        if ask.shutdown and self.live:
-            self._shutdown_by = self._shutdown_by or ask.member_id
+    def _leave(self, request: StreamsHeartbeat, now: float) -> MembershipResult[StreamsTask]:
+        response = super()._leave(request, now)
+        if request.shutdown and self.live:
+            self._shutdown_by = self._shutdown_by or request.member_id
         return response
 
-    def _joining(self, ask: StreamsHeartbeat) -> StreamsMember | None:
+    def _rejoining_member(self, request: StreamsHeartbeat) -> StreamsMember | None:
         """The first member of an empty group sets the topology. Later members must run the same one."""
-        alone, topology = not self.live, ask.topology
+        alone, topology = not self.live, request.topology
         if topology is None or self.topology is None or alone:
             check_topics(topology or StreamsTopology(0, ()), lambda _name: 1)
         elif topology.epoch >= self.topology.epoch and topology != self.topology:
@@ -250,11 +244,11 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             )
             raise GroupError(errors.INVALID_REQUEST, text)
         self._brought = topology if alone and topology != self.topology else None
-        return super()._joining(ask)
+        return super()._rejoining_member(request)
 
-    def _known(self, ask: StreamsHeartbeat) -> StreamsMember:
-        member = super()._known(ask)
-        for task in ask.owned or () if self.topics.tasks and self.topics.problem is None else ():
+    def _require_member(self, request: StreamsHeartbeat) -> StreamsMember:
+        member = super()._require_member(request)
+        for task in request.owned or () if self.topics.tasks and self.topics.problem is None else ():
             count = self.topics.tasks.get(task.subtopology)
             if count is None:
                 text = f"Subtopology {task.subtopology} does not exist in the topology."
@@ -267,11 +261,11 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
     def _new_member(self, member_id: str) -> StreamsMember:
         return StreamsMember(member_id)
 
-    def _update(self, member: StreamsMember, ask: StreamsHeartbeat) -> bool:
+    def _update(self, member: StreamsMember, request: StreamsHeartbeat) -> bool:
         if self._brought is not None:
             self.adopt(self._brought)
             self._journal.note(RecordName(StreamsRecordKind.TOPOLOGY))
-        if not super()._update(member, ask):
+        if not super()._update(member, request):
             return False
         self._changed = True
         return True
@@ -294,7 +288,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         topic = self._coordinator.topic(name)
         return topic.partitions if topic is not None else None
 
-    def _needed(self) -> frozenset[str]:
+    def _required_topics(self) -> frozenset[str]:
         return self.topology.needed() if self.topology is not None else frozenset()
 
     def _check_topics(self) -> None:
@@ -310,15 +304,17 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         if (epoch, standbys) != (self.validated, self.standbys):
             self.validated, self.standbys, self._changed = epoch, standbys, True
 
-    def _assigned(self, task: AssignmentTask[StreamsTask], goals: Mapping[str, frozenset[StreamsTask]]) -> None:
+    def _assignment_computed(
+        self, task: AssignmentTask[StreamsTask], target_assignment: Mapping[str, frozenset[StreamsTask]]
+    ) -> None:
         self._delay = "assignment interval"
-        super()._assigned(task, goals)
+        super()._assignment_computed(task, target_assignment)
 
-    def _task(self) -> TaskAssignment:
+    def _assignment_task(self) -> TaskAssignment:
         parts = self.topology.subtopologies if self.topology is not None else ()
         stateful = frozenset(part.subtopology_id for part in parts if part.changelogs)
         members = {
-            member.member_id: TaskClient(member.process_id, self.goals.get(member.member_id, frozenset()))
+            member.member_id: TaskClient(member.process_id, self.target_assignment.get(member.member_id, frozenset()))
             for member in self.roster
         }
         tasks = self.topics.tasks if self.topics.problem is None else {}
@@ -338,8 +334,8 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             body["last_assignment_configs"] = [{"key": STANDBYS, "value": str(self.standbys)}]
         return body
 
-    def _goal_body(self, goal: frozenset[StreamsTask]) -> dict[str, Any]:
-        return _grouped(dict.fromkeys(goal, 0))
+    def _target_body(self, target: frozenset[StreamsTask]) -> dict[str, Any]:
+        return _grouped(dict.fromkeys(target, 0))
 
     def _member_body(self, member: StreamsMember, current: bool) -> dict[str, Any]:
         if current:
@@ -363,11 +359,11 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
             self.standbys = int(configs.get(STANDBYS, 0))
         elif kind == StreamsRecordKind.TOPOLOGY:
             self.adopt(read_topology(body))
-        elif kind == StreamsRecordKind.MEMBER_GOAL:
-            self.restore_goal(detail, frozenset(_tasks(body, 0)))
+        elif kind == StreamsRecordKind.MEMBER_TARGET:
+            self.restore_target(detail, frozenset(_tasks(body, 0)))
         elif kind in STREAMS_KINDS.of_member:
             self.restore_member(
-                detail, _member_fields(body) if kind == StreamsRecordKind.MEMBER else _reached(body), now
+                detail, _member_fields(body) if kind == StreamsRecordKind.MEMBER else _assignment_fields(body), now
             )
 
 
@@ -455,7 +451,7 @@ def _member_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _reached(body: Mapping[str, Any]) -> dict[str, Any]:
+def _assignment_fields(body: Mapping[str, Any]) -> dict[str, Any]:
     """A member's fields, by its record `CURRENT`."""
     epoch = body["epoch"]
     return {
@@ -499,172 +495,3 @@ class StreamsRoster(AssignedRoster[StreamsMember, StreamsTask]):
             holders.discard((member.member_id, task.role))
             if not holders:
                 self._holders.pop(task[1:], None)
-
-
-# The sticky task assignor, with the same outcome as Kafka's: members keep their tasks, and loads are about equal.
-#
-# Active tasks come first, in three rounds: back to who had them, to who had a copy of their state,
-# and to who has least to do. Copies follow in the same way. No process gets a task twice: its members share a disk.
-
-TaskId = tuple[str, int]
-"""Subtopology and partition."""
-
-
-class TaskClient(NamedTuple):
-    """A member, as the assignor sees it."""
-
-    process_id: str
-    had: frozenset[StreamsTask]
-    """The member's previous target assignment."""
-
-
-class _Process:
-    """An application instance: its members and their load."""
-
-    def __init__(self) -> None:
-        self.members: dict[str, int] = {}
-        """Member id -> how many tasks it has got."""
-        self.tasks: set[TaskId] = set()
-
-    @property
-    def load(self) -> float:
-        """Tasks per member."""
-        return len(self.tasks) / len(self.members)
-
-    def idlest(self) -> str:
-        """The member that has got least; the first of several."""
-        return min(self.members, key=self.members.__getitem__)
-
-
-class _Quota:
-    """The number of tasks that a member may get. Once one has that many, the others share the rest."""
-
-    def __init__(self, tasks: int, members: int) -> None:
-        self._tasks = tasks
-        self._members = members
-
-    @property
-    def each(self) -> int:
-        return -(-self._tasks // self._members) if self._members else 0
-
-    def got(self, number: int) -> None:
-        """Record that a member now has `number` tasks."""
-        if number == self.each:
-            self._members -= 1
-            self._tasks -= number
-
-
-class _Assignment:
-    def __init__(self, members: Mapping[str, TaskClient], active: int, copies: int) -> None:
-        self.found: dict[str, set[StreamsTask]] = {member_id: set() for member_id in members}
-        self._process_of: dict[str, _Process] = {}
-        self._active_before: dict[TaskId, str] = {}
-        self._copies_before: dict[TaskId, list[str]] = {}
-        self._active, self._all = _Quota(active, len(members)), _Quota(active + copies, len(members))
-        processes: dict[str, _Process] = {}
-        for member_id, client in members.items():
-            process = self._process_of[member_id] = processes.setdefault(client.process_id, _Process())
-            process.members[member_id] = 0
-            for task in client.had:
-                if task.role == TaskRole.ACTIVE:
-                    self._active_before[task[1:]] = member_id
-                elif task.role == TaskRole.STANDBY:
-                    self._copies_before.setdefault(task[1:], []).append(member_id)
-        self._processes = list(processes.values())
-
-    def _give(self, member_id: str, task: TaskId, role: TaskRole) -> None:
-        process = self._process_of[member_id]
-        process.tasks.add(task)
-        process.members[member_id] += 1
-        self.found[member_id].add(StreamsTask(role, *task))
-        if role is TaskRole.ACTIVE:
-            self._active.got(process.members[member_id])
-        self._all.got(process.members[member_id])
-
-    def _has_capacity(self, member_id: str, quota: _Quota) -> bool:
-        return self._process_of[member_id].members[member_id] < quota.each
-
-    def _holder_of_copy(self, task: TaskId) -> str | None:
-        """The least loaded member that had a standby of the task, and whose process does not have the task yet."""
-        holders = [holder for holder in self._copies_before.get(task, ()) if task not in self._process_of[holder].tasks]
-
-        def busy(member_id: str) -> tuple[float, int]:
-            process = self._process_of[member_id]
-            return process.load, process.members[member_id]
-
-        return min(holders, key=busy, default=None)
-
-    def assign_active(self, tasks: Iterable[TaskId]) -> None:
-        """Give each task to one member."""
-        left = []
-        for task in sorted(tasks, key=lambda task: (task[1], task[0])):
-            before = self._active_before.get(task)
-            if before is not None and self._has_capacity(before, self._active):
-                self._give(before, task, TaskRole.ACTIVE)
-            else:
-                left.append(task)
-        fresh = []
-        for task in left:
-            holder = self._holder_of_copy(task)
-            if holder is not None and self._has_capacity(holder, self._active):
-                self._give(holder, task, TaskRole.ACTIVE)
-            else:
-                fresh.append(task)
-        queue = self._queue()
-        for task in sorted(fresh):
-            self._give_to_idlest(queue, task, TaskRole.ACTIVE)
-
-    def assign_copies(self, tasks: Iterable[TaskId], copies: int) -> None:
-        """Give each task `copies` standbys, or as many as there are other processes."""
-        left: list[TaskId] = []
-        for task in sorted(tasks, key=lambda task: (task[1], task[0]), reverse=True):
-            for number in range(copies):
-                before = self._active_before.get(task)
-                if (
-                    before is None
-                    or task in self._process_of[before].tasks
-                    or not self._has_capacity(before, self._all)
-                ):
-                    before = self._holder_of_copy(task)
-                if before is None or not self._has_capacity(before, self._all):
-                    left += [task] * (copies - number)
-                    break
-                self._give(before, task, TaskRole.STANDBY)
-        queue = self._queue()
-        for task in sorted(left, reverse=True):
-            self._give_to_idlest(queue, task, TaskRole.STANDBY)
-
-    def _queue(self) -> list[tuple[float, int]]:
-        """Processes by load: (load, place in the list of processes)."""
-        return sorted((process.load, at) for at, process in enumerate(self._processes))
-
-    def _give_to_idlest(self, queue: list[tuple[float, int]], task: TaskId, role: TaskRole) -> None:
-        """Assign a task to the least loaded process that does not have it, if there is one."""
-        passed = []
-        while queue:
-            load, at = heappop(queue)
-            process = self._processes[at]
-            if task not in process.tasks:
-                self._give(process.idlest(), task, role)
-                heappush(queue, (process.load, at))
-                break
-            passed.append((load, at))
-        for row in passed:
-            heappush(queue, row)
-
-
-def assign_tasks(
-    members: Mapping[str, TaskClient], tasks: Mapping[str, int], stateful: Collection[str], copies: int
-) -> dict[str, frozenset[StreamsTask]]:
-    """Assign tasks to members, by member ID.
-
-    :param tasks: the number of tasks of each subtopology.
-    :param stateful: the subtopologies whose tasks have state, and so get `copies` standbys.
-    """
-    every = [(part, number) for part, count in tasks.items() for number in range(count)]
-    with_state = [task for task in every if task[0] in stateful]
-    assignment = _Assignment(members, len(every), len(with_state) * copies)
-    if members:
-        assignment.assign_active(every)
-        assignment.assign_copies(with_state, copies)
-    return {member_id: frozenset(found) for member_id, found in assignment.found.items()}

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import NamedTuple
 
-from nebula.cluster.groups.assigned.member import JOINS, AssignedMember, MemberHeartbeat, check_names
+from nebula.cluster.groups.assigned.member import JOIN_EPOCH, AssignedMember, MemberHeartbeat, check_names
 from nebula.cluster.groups.group_error import GroupError
 from nebula.cluster.groups.streams.topology import StreamsTopology, check_topology
 from nebula.wire import errors
@@ -52,12 +52,12 @@ class StreamsMember(AssignedMember[StreamsTask]):
     """The client tags, as (name, value), which describe the member's location."""
 
     @property
-    def wants(self) -> tuple[object, ...]:
+    def subscription_fields(self) -> tuple[object, ...]:
         """The member's metadata, apart from its ID."""
         return self.topology_epoch, self.process_id, self.endpoint, self.tags
 
     @property
-    def wants_nbytes(self) -> int:
+    def subscription_nbytes(self) -> int:
         host = len(self.endpoint.host) if self.endpoint is not None else 0
         return len(self.process_id) + host + sum(100 + len(key) + len(value) for key, value in self.tags)
 
@@ -85,7 +85,7 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
 
     @property
     def full(self) -> bool:
-        return self.epoch == JOINS or (self.rebalance_ms >= 0 and self.owned is not None)
+        return self.epoch == JOIN_EPOCH or (self.rebalance_ms >= 0 and self.owned is not None)
 
     @property
     def nbytes(self) -> int:
@@ -99,21 +99,21 @@ class StreamsHeartbeat(MemberHeartbeat[StreamsMember, StreamsTask]):
         member.tags = self.tags if self.tags is not None else member.tags
 
 
-def check_streams_heartbeat(ask: StreamsHeartbeat) -> None:
+def check_streams_heartbeat(request: StreamsHeartbeat) -> None:
     """Validate a heartbeat as far as possible without the group. :raises GroupError: the request is invalid."""
-    if ask.instance_id is not None:
+    if request.instance_id is not None:
         raise GroupError(errors.INVALID_REQUEST, "Static membership is not yet supported.")
-    check_names(ask)
-    if ask.epoch != JOINS:
-        if ask.topology is not None:
+    check_names(request)
+    if request.epoch != JOIN_EPOCH:
+        if request.topology is not None:
             raise GroupError(errors.INVALID_REQUEST, "Topology can only be provided when (re-)joining.")
         return
-    if ask.rebalance_ms < 0:
+    if request.rebalance_ms < 0:
         raise GroupError(errors.INVALID_REQUEST, "RebalanceTimeoutMs must be provided in first request.")
-    if ask.owned:
+    if request.owned:
         raise GroupError(
             errors.INVALID_REQUEST, "ActiveTasks, StandbyTasks and WarmupTasks must be empty when (re-)joining."
         )
-    if ask.topology is None:
+    if request.topology is None:
         raise GroupError(errors.INVALID_REQUEST, "Topology must be non-null when (re-)joining.")
-    check_topology(ask.topology)
+    check_topology(request.topology)

@@ -69,7 +69,7 @@ class GrowthTests(SynchronousTestCase):
             group = ShareGroup(
                 "g", ShareGroupSettings(), mock.Mock(now=float, wall_ms=int, configured=lambda _group, usual: usual)
             )
-            group.set_begun([NewState("t", TopicIdPartition(b"1" * 16, index), 0) for index in range(size)])
+            group.mark_initialized([NewState("t", TopicIdPartition(b"1" * 16, index), 0) for index in range(size)])
             return self.row(group, [PartitionLag("g", "t", index, 0, 1, 0.0) for index in range(size)])
 
         self.assertLess(growth(prepare, 50), LINEAR)

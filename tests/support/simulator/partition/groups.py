@@ -368,7 +368,7 @@ def disagreement(partitions: dict[str, Replica], live: Iterable[GroupShard]) -> 
         if found != first:
             return f"{name} loads other groups than the others do: {found} and {first}"
     for shard in live:
-        now = {name: group.offsets for name, group in shard.groups.items() if not group.offsets.flying}
+        now = {name: group.offsets for name, group in shard.groups.items() if not group.offsets.in_flight}
         told = {name: first[name][0] for name in now if name in first}
         if {name: offsets for name, offsets in now.items() if offsets} != {n: o for n, o in told.items() if o}:
             return f"the coordinator has {now}, its log says {told}"
