@@ -10,6 +10,7 @@ from numbers import Real
 from typing import Any, NamedTuple
 from uuid import uuid4
 
+from nebula.client._compat import reads_old_pickles
 from nebula.client.core.admin import TopicCalls
 from nebula.client.core.batches import outgoing, topic_name
 from nebula.client.core.cluster import Cluster
@@ -56,6 +57,7 @@ FORMS = "a datetime, a timedelta from now, or seconds since 1970 such as time.ti
 
 
 @fields_in_help
+@reads_old_pickles()
 @dataclass(frozen=True, slots=True)
 class PendingSchedule:
     """A schedule that is neither delivered nor cancelled."""
