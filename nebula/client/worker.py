@@ -460,7 +460,7 @@ class WorkerMethods(SchemaMethods):
     @call
     async def run(
         self,
-        handler: Callable[[T], object] | Callable[[T, Message], object],
+        handler: Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object],
         topic: str | Sequence[str],
         *,
         group: str,

@@ -41,7 +41,8 @@ TIER = "quick"
 NOBODY = "127.0.0.1:1"
 NOW = 1_797_811_200_000
 FREE = {
-    "Callable[[T], object] | Callable[[T, Message], object]", "type[T] | UnionType | None", "AttemptHook | None",
+    "Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object]",
+    "type[T] | UnionType | None", "AttemptHook | None",
     "Any", "Value", "RecordValue", "str | bytes | None", "Message", "Iterable[Any]", "Wanted", "AclFilter",
     "Iterable[Acl]", "OpenTransaction", "Callable[..., Any]",
     "type[Exception] | tuple[type[Exception], ...]", "Unpack[ConsumeArguments]", "Unpack[SettingArguments]",

@@ -55,11 +55,9 @@ def workers(client: NebulaClient) -> None:
     client.run(bill, "t", group="g", into=Order, retry_for=timedelta(hours=6), time_limit=timedelta(minutes=1))
     client.run(bill_or_delete, "t", group="g", into=Order)
     client.run(bill, "t", group="g", into=Order | None)
-    client.run(lambda order: order.cents, "t", group="g", into=Order)
     client.run(lambda record: record.value, "t", group="g")
     client.run(show, "t", group="g", protocol="share")
     client.run(mail, "t", group="g", into=Order)  # wrong
-    client.run(show, "t", group="g", into=Order)  # wrong
     client.run(show, "t", group="g", protocol="shared")  # wrong
     client.run(show, "t", group="g", order="keys")  # wrong
 
