@@ -384,7 +384,7 @@ class ManyGroupsTests(SynchronousTestCase):
         self.assertEqual(world.calls, {})
         world.run(1.1)
         self.assertEqual({replica.high_watermark for group in busy for replica in world.of(group)}, {20})
-        self.assertEqual(world.calls, {"steady": 2})
+        self.assertEqual(world.calls, {"steady": 2 * len(busy) // steady.MIN_CHECKS_PER_TICK})
         checked.clear()
         world.run(5)
         self.assertEqual(checked, [])
