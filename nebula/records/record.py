@@ -116,10 +116,11 @@ def build_batch(
         base_sequence,
         len(rows),
     )
-    return _sealed(head, packed)
+    return sealed_batch(head, packed)
 
 
-def _sealed(head: bytes, packed: bytes | bytearray) -> bytearray:
+def sealed_batch(head: bytes, packed: bytes | bytearray) -> bytearray:
+    """A batch of a header and its records, with the checksum."""
     batch = bytearray(head) + packed
     batch[17:21] = crc32c(memoryview(batch)[CRC_FROM:]).to_bytes(4, "big")
     return batch
@@ -130,7 +131,7 @@ def compress_batch(batch: bytes | bytearray, codec: int) -> bytearray:
     header = read_header(batch)
     packed = compress(codec, bytes(memoryview(batch)[HEADER_SIZE:]))
     length = HEADER_SIZE - LENGTH_FROM + len(packed)
-    return _sealed(HEADER.pack(*header._replace(length=length, attributes=header.attributes | codec)), packed)
+    return sealed_batch(HEADER.pack(*header._replace(length=length, attributes=header.attributes | codec)), packed)
 
 
 def _read_bytes(buf: Buffer, at: int) -> tuple[bytes | None, int]:

@@ -17,6 +17,7 @@ it when it loses leadership.
 - `share_states`: the share partition state that survives leader changes.
 - `led_share_partitions`: the partitions that this node leads, as share groups read them (`nebula.cluster.shares`).
 - `share_reader`: reads their logs. `share_delivery`: acquires records for a member.
+- `share_excerpts`: reduces their batches to the acquired records.
 - `share_rounds`: stores many acknowledgements at once.
 - `share_queue`: which of a share group's waiting members is woken for which partition.
 - `lag`: consumer lag. `consumed_offsets`: how far groups have read, for retention.

@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.share_excerpts import ShareExcerpts
 from nebula.broker.coordinators.share_queue import ShareQueue, TopicIdIndex
 from nebula.broker.coordinators.share_reader import ShareReader, deliverable_end
 from nebula.broker.coordinators.share_states import LETTERS, REPLACED, ShareStates
@@ -353,6 +354,7 @@ class LedSharePartition:
         self.replica = replica
         self._rounds = queue.rounds(is_spread=states.locator(key) != key.group)
         self.reader, self.tail = ShareReader(replica), TailReader(replica)
+        self.excerpts = ShareExcerpts()
         self.term = replica.term
         self._states = states
         self._clock = clock
@@ -660,6 +662,7 @@ class LedSharePartition:
         self.reader.forget()
         if machine.end == self._end_at_tick:
             self.tail.forget()
+            self.excerpts.forget()
         self._end_at_tick = machine.end
         deleted = machine.trim(self.replica.log_start)
         expired = machine.expire(now, self.settings)

@@ -116,8 +116,10 @@ def give_new(
     machine.acquire_new(member, end, batch_end, now + settings.for_member(wanted.may_block).lock_s)
     if wanted.is_worker:
         machine.note_worker(member, False)
+    rows = [Acquired(first, end, 1)]
+    batches = led.excerpts.reduce(batches, rows)
     replica.count_fetched(end - first, sum(map(len, batches)))
-    return AcquiredRecords(batches, [Acquired(first, end, 1)])
+    return AcquiredRecords(batches, rows)
 
 
 def acquire_records(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -> AcquiredRecords:
@@ -127,6 +129,12 @@ def acquire_records(led: LedSharePartition, member: str, wanted: FetchLimits, no
     """
     if (new := give_new(led, member, wanted, wanted.records, wanted.nbytes, now)) is not None:
         return new
+    given = _acquire_from_log(led, member, wanted, now)
+    return given._replace(batches=led.excerpts.reduce(given.batches, given.rows))
+
+
+def _acquire_from_log(led: LedSharePartition, member: str, wanted: FetchLimits, now: float) -> AcquiredRecords:
+    """Acquire new and redelivered records of any kind, with their whole batches."""
     machine, replica, settings = led.machine, led.replica, wanted.applied_to(led.settings)
     if machine is None or not replica.serving:
         return AcquiredRecords([], [])

@@ -12,8 +12,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import IO, Any, Self
 
+from confluent_kafka import AcknowledgeType, ShareConsumer
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.records.excerpts import IndexedBatch
+from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
@@ -35,7 +38,7 @@ PARTITIONS = 4
 class Workers:
     """Members of a share group, all in one JVM. They accept every record."""
 
-    def __init__(self, cluster: ProcessCluster, count: int, *settings: str) -> None:
+    def __init__(self, cluster: ProcessCluster | Broker, count: int, *settings: str) -> None:
         program = ["java", *QUICK, "-cp", classpath(Path(jars())), str(POMS / "Share.java")]
         argv = [*program, cluster.bootstrap, "g", "work", str(count), *settings]
         self._output: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
@@ -129,6 +132,47 @@ class QueueTests(SynchronousTestCase):
                 eventually("the others handle each record", done, 240)
                 eventually("each record is settled", lambda: lags(cluster) == [0] * PARTITIONS, 240)
                 self.assertNotRegex(second.said, "(?m)^ended ")
+
+
+class ExcerptTests(SynchronousTestCase):
+    """Kafka's consumers get parts of batches."""
+
+    def setUp(self) -> None:
+        self.broker, self.made = self.enterContext(Broker()), []
+        self.values = [f"job-{number:0200}" for number in range(300)]
+        excerpt = IndexedBatch.excerpt
+        self.patch(IndexedBatch, "excerpt", lambda *arguments: self.made.append(1) or excerpt(*arguments))
+        self.broker.client().create_topic("work", 1)
+        self.broker.client().alter_group_configs("g", {"share.auto.offset.reset": "earliest"})
+        for at, compression in (0, None), (100, "gzip"), (200, "zstd"):
+            batch = [(None, value) for value in self.values[at : at + 100]]
+            self.broker.client(compression=compression).publish_many("work", batch)
+
+    def test_java(self) -> None:
+        """If this failed, Java's consumer would lose, repeat or refuse the jobs of an excerpt."""
+        with Workers(self.broker, 1, "max.poll.records=7", "share.acquire.mode=record_limit") as workers:
+            eventually("each job is handled", lambda: len(workers.handled) >= len(self.values), 240)
+            self.assertEqual((workers.handled, len(self.made) > 30), (self.values, True))
+            self.assertNotRegex(workers.said, "(?m)^(ended|failed) ")
+
+    def test_librdkafka(self) -> None:
+        """If this failed, librdkafka would lose, repeat or refuse scattered jobs that it has released."""
+        settings = {"group.id": "g", "share.acknowledgement.mode": "explicit", "check.crcs": True}
+        again, accepted = set(self.values[::7]), []
+        with ShareConsumer({"bootstrap.servers": self.broker.bootstrap, **settings}) as consumer:
+            consumer.subscribe(["work"])
+
+            def handle() -> bool:
+                for message in consumer.poll(0.5):
+                    self.assertIsNone(message.error())
+                    value = message.value().decode()
+                    consumer.acknowledge(message, AcknowledgeType.RELEASE if value in again else AcknowledgeType.ACCEPT)
+                    accepted.extend([] if value in again else [(message.offset(), value)])
+                    again.discard(value)
+                return len(accepted) >= len(self.values)
+
+            eventually("each job is accepted", handle, 240)
+        self.assertEqual((sorted(accepted), len(self.made) >= 3), (list(enumerate(self.values)), True))
 
 
 class OwnClientTests(SynchronousTestCase):

@@ -1,0 +1,74 @@
+"""Reduces the batches of a share fetch to the records that the member has acquired.
+
+A worker takes a few jobs at a time, and a producer writes thousands in one batch. Whole batches would make the member
+receive and parse all of them for each job. A whole batch is always a correct response, and is sent whenever an excerpt
+cannot be made.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from weakref import WeakSet
+
+from nebula.cluster.shares import Acquired
+from nebula.model import Buffer, InvalidBatch, Offset
+from nebula.records.batch import ATTRIBUTES_AT, CODEC_MASK, Header, read_header
+from nebula.records.excerpts import IndexedBatch
+
+MIN_BATCH_BYTES = 512
+"""A smaller batch costs less to send than to reduce, unless it is compressed."""
+KEPT_BATCHES = 4
+"""The indexed batches of one share-partition: the one with its new records, and some with redelivered ones."""
+MAX_INDEXED_BYTES, MAX_TOTAL_BYTES = 16 << 20, 64 << 20
+"""The uncompressed size of one indexed batch, and the size from which the process indexes no more."""
+_INDEXED = WeakSet[IndexedBatch]()
+
+
+class ShareExcerpts:
+    """Makes the excerpts of one share-partition, and keeps their batches indexed for the next fetches."""
+
+    def __init__(self) -> None:
+        self._kept: dict[tuple[Offset, int], IndexedBatch | None] = {}
+        """By base offset and checksum, with the latest use last. None for a batch that is sent whole."""
+
+    def forget(self) -> None:
+        """Release the indexed batches."""
+        self._kept.clear()
+
+    def reduce(self, batches: Sequence[Buffer], rows: Sequence[Acquired]) -> list[Buffer]:
+        """Replace each batch with an excerpt if the rows have at most half of its offsets. Both are in order."""
+        found, at = list(batches), 0
+        for number, batch in enumerate(batches):
+            if len(batch) < MIN_BATCH_BYTES and not batch[ATTRIBUTES_AT] & CODEC_MASK:
+                continue
+            header = read_header(batch)
+            first, end = header.base_offset, header.end_offset
+            while at < len(rows) and rows[at].end <= first:
+                at += 1
+            ranges, after = list[tuple[Offset, Offset]](), at
+            while after < len(rows) and rows[after].first < end:
+                ranges.append((max(first, rows[after].first), min(end, rows[after].end)))
+                after += 1
+            if 2 * sum(high - low for low, high in ranges) <= header.width:
+                found[number] = self._excerpt(batch, header, ranges) or batch
+        return found
+
+    def _excerpt(self, batch: Buffer, header: Header, ranges: Sequence[tuple[Offset, Offset]]) -> Buffer | None:
+        key = header.base_offset, header.crc
+        try:
+            indexed = self._kept[key] = self._kept.pop(key) if key in self._kept else self._index(batch, header)
+            excerpt = None if indexed is None else indexed.excerpt(ranges)
+        except InvalidBatch:  # the member reports what is wrong with it
+            self._kept[key] = excerpt = None
+        if ranges and ranges[-1][1] == header.end_offset:  # only a redelivery needs it again
+            del self._kept[key]
+        return excerpt if excerpt is not None and len(excerpt) < len(batch) else None
+
+    def _index(self, batch: Buffer, header: Header) -> IndexedBatch | None:
+        """:raises InvalidBatch: the batch is corrupt or too large."""
+        while len(self._kept) >= KEPT_BATCHES:
+            del self._kept[next(iter(self._kept))]
+        if header.size > MAX_INDEXED_BYTES or sum(each.nbytes for each in _INDEXED) >= MAX_TOTAL_BYTES:
+            return None
+        _INDEXED.add(indexed := IndexedBatch(batch, header, MAX_INDEXED_BYTES))
+        return indexed
