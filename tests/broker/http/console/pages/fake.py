@@ -74,6 +74,8 @@ class Api(Resource):
                 return listed([world.topic_row(name) for name in sorted(world.topics)], query, "topic")
             case ["groups"]:
                 return {**listed([world.group_row(name) for name in world.groups], query, "group"), "incomplete": None}
+            case ["failures"]:
+                return {**listed([], query, "group"), "uncounted": 0, "expiring": []}
             case ["transactions"]:
                 return {**listed([OPEN], query, "transaction"), "incomplete": None}
             case ["topics", name] if name in world.topics:

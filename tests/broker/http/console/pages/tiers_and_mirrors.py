@@ -52,6 +52,7 @@ MIRROR: dict[str, Any] = {
     "lag_seconds": 312.5,
     "skipped_records": 7,
     "partitions": [MIRRORED],
+    "unmirrored_topics": 0,
 }
 
 
