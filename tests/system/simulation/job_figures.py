@@ -21,7 +21,7 @@ MAILS, REPORTS = QUEUES
 MAX_WAIT_S = 0.5
 OUTAGE_S = 600.0
 POISON_JOBS = 20
-BATCH = 1000
+BATCH = 100
 JOBS = {"failing": 800, "outage": 7000, "crashes": 100_000}
 
 
