@@ -22,7 +22,7 @@ from nebula.storage.journal import JournalSettings, Ring
 from nebula.storage.journal_format import BLOCK_BYTES, ENTRY, HEADER_POSITIONS, RING_START, encode_frame
 from nebula.storage.journal_replay import JournalContents
 from nebula.storage.layout import LogLayout, NodeLayout
-from nebula.storage.small_files import Quarantine
+from nebula.storage.small_files import JOURNAL_DAMAGED, Quarantine
 from tests.storage.world import ByHand, PowerCut, StoppableDisk, content, data, joined, mark
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ME, ManualHost
@@ -535,6 +535,7 @@ class CorruptionTests(JournalTestCase):
         again = Follower(self.disk, 3)
         found = [again.replicas.groups[group].log.quarantine for group in (1, 2, 3)]
         self.assertEqual(found, [None, self.node.sent[2][-1].end, None])
+        self.assertEqual(again.replicas.groups[2].log.quarantine_note, JOURNAL_DAMAGED)
         self.assertEqual(
             [again.content(group) for group in (1, 3)], [self.node.acknowledged(1), self.node.acknowledged(3)]
         )

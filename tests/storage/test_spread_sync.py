@@ -137,7 +137,7 @@ class SpreadTests(JournalTestCase):
         """If this failed, later pieces would succeed, and free the only copy of the pages that were dropped."""
         self.pause_a_checkpoint()
         self.disk.failing = True
-        self.assertRaises(OSError, self.wait, 1.0)
+        self.assertRaises(OSError, self.wait, self.clock.getDelayedCalls()[0].getTime() - self.clock.seconds())
         self.disk.failing = False
         self.wait(1.0)
         self.node.replicas.close()

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import FIFTH, SIXTH
+from nebula.levels import FIFTH, SEVENTH, SIXTH
 from tests.support import ROOT
 from tests.support.tiers import in_tier
 from tests.system.upgrades.releases import RELEASES, Release
@@ -24,6 +24,11 @@ ALSO_TESTS = ("client",)
 
 SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assigned|test_group|transactor) ", re.M)
 FAILING = {
+    (SEVENTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
+    (
+        SEVENTH,
+        "test_round_trips.AnnotationTests.test_fields_that_the_class_sets",
+    ): "a stored field is read as it was published, as in 0.4.0",
     (
         SIXTH,
         "test_serialization.ValueTests.test_typed_dicts_and_sets",

@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.celery import namespace
 from nebula.errors import ClientError
 from nebula.testing import Broker
+from nebula.testing.processes import eventually
 
 TIER = "gate"
 ALSO_TESTS = ("celery",)
@@ -51,6 +52,9 @@ class QueueEffects:
         worker.start()
         try:
             self.broker.wait_until_consumed(name, name)
+            eventually(
+                "the client repeats a request whose response was lost", lambda: not self.broker._injector.pending
+            )
         finally:
             stop.set()
             worker.join()
