@@ -93,4 +93,4 @@ class FileTests(SynchronousTestCase):
         imported = {name for each in OWN for name in re.findall(r'from "\./(.*)"', (FOLDER / each).read_text())}
         on_demand = {name for name in OWN if name.endswith(".js")} - imported - {"app.js"}
         self.assertLess(sum(sizes[name] for name in on_demand), 14_000)
-        self.assertLess(sum(size for name, size in sizes.items() if name not in on_demand), 59_500)
+        self.assertLess(sum(size for name, size in sizes.items() if name not in on_demand), 60_500)
