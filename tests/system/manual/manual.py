@@ -5,7 +5,7 @@ A block's language says what is done with it:
 - ``console``: each line after ``$ `` is a command.
   What stands below it must be what it prints, but for numbers, blanks and ``...``, which stands for anything.
 - ``sh``: pasted as a whole. `nebula dev` and `twistd -n nebula` each have a terminal of their own, and run on.
-- ``python``: a program, or a test case for trial. ``toml``: a configuration for a node.
+- ``python``: a program, or a test case for trial. ``toml``: a configuration for a node, or a file for `nebula apply`.
 - ``text``: a picture; nothing to type.
   What is only indented is ``sh`` if it begins with one of our programs, else ``text``.
 - anything else, and what begins with a tool of another language: not played here.
@@ -32,6 +32,7 @@ import textwrap
 from pathlib import Path
 from typing import NamedTuple
 
+from nebula.cli.apply.parsing import parse_declaration, parse_toml
 from nebula.testing.processes import START_S, eventually, free_base
 from nebula.testing.wireclient import WireClient
 from tests.cli.running import SCRIPT, hear_interrupts
@@ -162,6 +163,9 @@ class Terminal:
             name = f"test_block_{self._played}"
             (self.folder / f"{name}.py").write_text(self.moved(block.text))
             self.run([sys.executable, *(["-m", "twisted.trial", name] if "TestCase" in block.text else [f"{name}.py"])])
+        elif block.kind == "toml" and block.text.startswith("[topics."):
+            passwords = dict.fromkeys(re.findall(r'password_env = "(\w+)"', block.text), "a long password")
+            parse_declaration(parse_toml(block.text), self.folder, passwords)
         elif block.kind == "toml":
             file = self.folder / "etc/nebula.toml"
             file.write_text(block.text)
