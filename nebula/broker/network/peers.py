@@ -787,5 +787,6 @@ class PeerLink(ClientFactory):
         self.stopped = True
         if self._retry is not None:
             self._retry.cancel()
+            self._retry = None
         if self._connector is not None:
             self._connector.disconnect()

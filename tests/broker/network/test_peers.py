@@ -106,6 +106,14 @@ class PeersTests(SynchronousTestCase):
             "raft": 6102,
         }
 
+    def test_stopping_twice_while_a_redial_is_pending(self) -> None:
+        """A disk failure stops the links, and the shutdown that follows stops them again."""
+        self.peers.know("n2", "10.0.0.2", 6002)
+        self.peers._links["n2"][0]._again()
+        self.peers.stop()
+        self.peers.stop()
+        self.assertEqual(self.clock.getDelayedCalls(), [])
+
     def test_a_peer_that_hangs_is_not_waited_for(self) -> None:
         """Broken: a frozen controller holds every create and registration for as long as its connections stand."""
         self.peers.know("n2", "10.0.0.2", 6002)
