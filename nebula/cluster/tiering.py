@@ -240,7 +240,8 @@ class ObjectList:
                 yield SegmentSummary(start, listed.name.first, 0, -1)
                 start = listed.name.first
             until = min(end, listed.name.end)
-            newest_ms = listed.name.newest_ms if listed.name.newest_ms >= 0 else listed.modified_ms
+            # Membership changes have the timestamp 0, and so has an object that holds nothing else.
+            newest_ms = listed.name.newest_ms if listed.name.newest_ms > 0 else listed.modified_ms
             yield SegmentSummary(start, until, _share(listed, start, until), newest_ms)
             start = until
         rest = slice(first + MAX_SUMMARIES, stop)

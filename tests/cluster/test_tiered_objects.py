@@ -75,6 +75,11 @@ class ObjectListTests(SynchronousTestCase):
         self.patch(tiering, "MAX_SUMMARIES", 1)
         self.assertEqual([*self.objects.summaries(0, 35)], [(0, 10, 100, 300), (10, 35, 100, 900)])
 
+    def test_an_object_of_membership_changes_is_as_old_as_its_upload(self):
+        """If this failed, retention would move the log start of a new partition that was reassigned while empty."""
+        objects = tiering.ObjectList([tiering.ListedObject(FIRST.name._replace(newest_ms=0), 100, 900)])
+        self.assertEqual([*objects.summaries(0, 10)], [(0, 10, 100, 900)])
+
 
 class TierPolicyTests(SynchronousTestCase):
     def test_no_grace_period_is_shortened(self):
