@@ -99,7 +99,7 @@ class Comparison:
         return [each["text"] for each in self.blocking_details(accepted)]
 
     def blocking_details(self, accepted: Collection[str] = ()) -> list[ObstacleStatus]:
-        """The same lines, with their kinds."""
+        """The obstacles that are not accepted, each with its line of text and its kind."""
         return _lines(each for each in self.obstacles if not each.is_among(accepted))
 
     def report(self, accepted: Collection[str]) -> list[str]:

@@ -138,7 +138,7 @@ class TopicCopy:
         self.promoted: set[str] = set()
         """The matching topics that were promoted earlier, and stay open."""
         self.switched_back: set[str] = set()
-        """Those of them that the source has taken over again."""
+        """The promoted topics that the source has taken over again."""
         self.configs: dict[str, CopiedConfigs] = {}
         """The configs of each mirrored topic, as last read. The topic that was read longest ago comes first."""
         self.compaction = CompactionChanges()

@@ -67,7 +67,7 @@ class ClusterChange:
     path: KeyPath
     """The place in the file that asks for it."""
     value: Any = field(repr=False)
-    """What the step needs: a `DeclaredTopic`, a count, edits, an ACL, an entity with edits, or a password."""
+    """The step's argument: a `DeclaredTopic`, a count, edits, an ACL, an entity with edits, or a password."""
     deletes: str = ""
     """The records that it deletes, in sentences; empty if it deletes none."""
     warning: str = ""

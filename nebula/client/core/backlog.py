@@ -55,7 +55,7 @@ class WorkItem:
         self.key = key
         """The ordering key; None if the record is independent of all others."""
         self.number = 0
-        """Its place in the order of starts: `Backlog.add` adds its place in the order of arrival."""
+        """The record's place in the order of starts: `Backlog.add` adds its place in the order of arrival."""
         self.started = False
         self.finished = False
         self.dropped = False

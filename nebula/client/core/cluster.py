@@ -89,7 +89,7 @@ class Cluster:
         self.met = False
         """Whether any node has ever responded."""
         self._sasl_versions: SaslVersions | None = None
-        """Those of the latest connection attempt. After a failed one, the next asks for them again."""
+        """The SASL versions of the latest connection attempt. After a failed one, the next asks for them again."""
         self.may_create: Callable[[str], object] = bool
         """Whether publishing to a missing topic of this name may have the broker create it."""
         self.not_found: dict[str, ClientError] = {}
