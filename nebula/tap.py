@@ -302,6 +302,7 @@ def http_server(node: Any, reactor: Any) -> Any:
         rest=lambda call: node.rest.answer(call),
         max_connections=node.settings.http_connections,
         origins=allowed_origins(node.settings.http_origins),
+        request_memory=lambda: node.server.request_memory,
     )
 
 

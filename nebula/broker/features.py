@@ -137,6 +137,7 @@ def mirrors(node: NodeParts) -> Mirrors:
         clock=node.env.clock,
         reactor=node.env.reactor,
         turns=node.broker.turns,
+        budget=node.broker.budget,
     )
 
 
@@ -227,6 +228,7 @@ def rest(node: NodeParts) -> RestService:
         reader=node.http_users.reader,
         caller=http_caller,
         identity=node.identity,
+        budget=node.broker.budget,
     )
 
 

@@ -20,7 +20,7 @@ BOTTLENECKS: dict[Bottleneck, tuple[str, str]] = {
     "network": ("the network to its followers", "compress the records, or use faster links"),
     "disk": ("its disk", "compress the records, or use faster disks"),
     "cpu": ("its CPU", "send larger batches, or add worker nodes or machines"),
-    "followers": ("the disks or CPUs of its followers", "check the other nodes"),
+    "followers": ("the links, disks or CPUs of its followers", "check the other nodes"),
 }
 """The name of each bottleneck, and the remedy."""
 

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from importlib.resources import files
 from socket import gethostname
-from typing import IO, Any, cast
+from typing import Any
 
 from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
@@ -24,6 +24,7 @@ from nebula.broker.http.connections import MAX_CONNECTIONS, BoundedConnections
 from nebula.broker.http.console.static import mount
 from nebula.broker.http.downloads import encoded
 from nebula.broker.http.events import Events, stream_headers, unavailable
+from nebula.broker.http.request_body import reading_body
 from nebula.broker.http.source import (
     EVENTS,
     MAX_BODY_BYTES,
@@ -33,8 +34,10 @@ from nebula.broker.http.source import (
     parse_query,
     retry_stream,
 )
+from nebula.broker.kafka.request_memory import RequestMemory
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.types import NodeSource
+from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.services.service import NodeService
 from nebula.model import NebulaError
 
@@ -280,12 +283,14 @@ class HttpServer(NodeService):
         rest: HttpHandler | None = None,
         max_connections: int = MAX_CONNECTIONS,
         origins: frozenset[str] = frozenset(),
+        request_memory: Callable[[], RequestMemory] | None = None,
     ) -> None:
         """:param listen: listens with a factory and returns the port, or raises StartRefused.
         :param console: returns the node's console once the node has started. Without it, there is no console.
         :param has_tls: whether the port also accepts TLS. If so, remote plaintext clients get only the health
         endpoints.
         :param rest: serves the schema registry and the records API.
+        :param request_memory: returns the node's limit for the bodies of these requests.
         :param aside: calls a function with arguments outside the reactor thread.
         """
         self._source = source
@@ -298,7 +303,8 @@ class HttpServer(NodeService):
         # Forms are not parsed: 4 MiB of tiny fields would take 12 s, before the sender is authenticated.
         site: QuietSite = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
         if rest is not None:
-            RestLeaf(rest, reactor).mount(site.resource)
+            own_memory = RequestMemory(reactor, MemoryLimits().requests)
+            RestLeaf(rest, reactor, request_memory or (lambda: own_memory)).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove
         site.has_tls = has_tls
         site.origins = origins
@@ -455,8 +461,9 @@ class RestLeaf(Resource):
     isLeaf = True
     log = Logger()
 
-    def __init__(self, answer: HttpHandler, reactor: IReactorTime) -> None:
+    def __init__(self, answer: HttpHandler, reactor: IReactorTime, memory: Callable[[], RequestMemory]) -> None:
         super().__init__()
+        self._memory = memory
         self._answer = answer
         self._reactor = reactor
 
@@ -482,18 +489,23 @@ class RestLeaf(Resource):
             path if path[-1] else path[:-1],
             parse_query(request.uri, "surrogateescape"),
             {name: value.decode("latin-1") for name, value in raw_headers},
-            cast(IO[bytes], request.content).read(),
+            b"",
             who(request),
             raw_headers,
             site.allows_origin(request),
         )
-        Deferred.fromCoroutine(self._reply(call, PacedResponse(request, self._reactor)))
+        Deferred.fromCoroutine(self._reply(request, call, PacedResponse(request, self._reactor)))
         return NOT_DONE_YET
 
-    async def _reply(self, call: HttpCall, response: PacedResponse) -> None:
+    async def _reply(self, request: Request, call: HttpCall, response: PacedResponse) -> None:
+        """Add the body to `call`, and respond."""
         try:
             try:
-                reply = await self._answer(call)
+                async with reading_body(request, self._memory(), self._reactor) as content:
+                    if content is None:
+                        return
+                    reply = await self._answer(call._replace(body=content))
+                del content  # a slow client must not keep it in memory
             except Exception:
                 self.log.failure("{method} /{path} failed", method=call.method, path=call.path[0])
                 reply = HttpReply(500, "application/json", b'{"error_code": 50001, "message": "Read the node\'s log."}')

@@ -6,8 +6,9 @@ codes.
 
 - `host`: assembles this package and the coordinators.
 - `server`: client connections and response ordering. `connection`: the interface that other modules use.
-  `connection_limits`: connection counts, request memory, timeouts and shutdown. `client_sockets`: clients on the fast
-  path, and pending responses. `response_memory`: the memory of all responses.
+  `connection_limits`: connection counts, timeouts and shutdown. `request_memory`: the memory of large requests.
+  `client_sockets`: clients on the fast path, and pending responses.
+  `response_memory`: the memory of all responses.
 - `auth`: authentication, authorization and the audit log. `quotas`: usage per client, and throttling.
 - `operations`: reports and orders, which have no Kafka API. `audited_changes`: what each API has changed.
 - `rows`: processes the lists in a request item by item, and long lists in slices.

@@ -63,8 +63,6 @@ class KafkaConnection(Protocol):
     """The partitions of its latest fetch."""
     account: BudgetAccount
     """The connection's part of the commit budget."""
-    waits_for_budget: bool
-    """Whether the commit budget has admitted each produce request before its handler is called."""
     software: str
     """The name that the client library reported; empty if it reported none."""
 
@@ -84,18 +82,6 @@ class KafkaConnection(Protocol):
 
     def end_soon(self) -> None:
         """Close the connection shortly, if the client then waits for no response."""
-
-    # ── the memory of large requests ────────────────────────────────────────────────────────────────────────────────
-
-    def admitted(self) -> None:
-        """Called when memory is available for the partially received request."""
-
-    def movement(self) -> object:
-        """A value that changes whenever the client sends or reads;
-        None while the node is not waiting for the client."""
-
-    def give_up(self) -> None:
-        """Close the connection because it has stalled."""
 
     # ── authentication ──────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -1,4 +1,4 @@
-"""Limits on client connections: their number, idle time and memory, and how they close at shutdown.
+"""Limits on client connections: their number and idle time, and how they close at shutdown.
 
 Each connection uses a file descriptor, and a client that used them all would lock others out. So one address gets at
 most half of the connections. At the limit, a new connection evicts one that has sent no request yet: the oldest from
@@ -8,7 +8,7 @@ the address with the most connections. This spares a new client whose first requ
 from __future__ import annotations
 
 import socket
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from time import perf_counter
@@ -19,7 +19,7 @@ from twisted.logger import Logger
 
 from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
-from nebula.broker.process.clock import Clock, Timer, pause
+from nebula.broker.process.clock import Clock, pause
 from nebula.platforms import TCP_KEEPIDLE, set_user_timeout
 
 
@@ -199,87 +199,6 @@ class IdleClients:
             self._moving[connection] = known
             if now - known[2] >= SLOW_S:
                 connection.give_up("is transferring too slowly in the middle of a request or response")
-
-
-STUCK_S = 10.0
-"""A client that is alive sends or reads something within this time."""
-STALL_SCAN_INTERVAL_S = 1.0
-"""Seconds between scans for stalled clients while a request waits for memory."""
-
-
-class RequestMemory:
-    """Limits the memory of large incoming requests across all connections.
-
-    A request of up to 64 KiB is read into a shared block. A larger one gets its own buffer, which counts here until the
-    request is processed, including its wait for the commit budget. When no memory is left, reading
-    pauses, and waiting connections are admitted in arrival order.
-
-    A client that stalls in mid-request would block the others. So while any connection waits, one that has made no
-    progress for STUCK_S is closed.
-    """
-
-    def __init__(self, reactor: Clock, limit: int) -> None:
-        """A single request above `limit` is admitted alone."""
-        self.limit = limit
-        self._reactor = reactor
-        self.bytes = 0
-        self._begun: dict[KafkaConnection, int] = {}
-        self._line: OrderedDict[KafkaConnection, int] = OrderedDict()
-        self._seen: dict[KafkaConnection, tuple[object, float]] = {}
-        """Each connection's latest progress, and when it was first seen."""
-        self._timer: Timer | None = None
-
-    @property
-    def waiting(self) -> int:
-        return len(self._line)
-
-    def admit(self, connection: KafkaConnection, size: int) -> bool:
-        """Return whether a request of `size` bytes may be read now. If not, `connection.admitted` is called later."""
-        if connection in self._begun:  # the previous request was completed by the same read
-            self.release(connection)
-        if self._line or not self._fits(size):
-            self._line[connection] = size
-            if self._timer is None:
-                self._timer = self._reactor.callLater(STALL_SCAN_INTERVAL_S, self._close_stalled)
-            return False
-        self._begin(connection, size)
-        return True
-
-    def release(self, connection: KafkaConnection) -> None:
-        """Release the memory of a processed request or a closed connection."""
-        self._line.pop(connection, None)
-        self.bytes -= self._begun.pop(connection, 0)
-        while self._line:
-            first, size = next(iter(self._line.items()))
-            if not self._fits(size):
-                return
-            del self._line[first]
-            self._begin(first, size)
-            first.admitted()
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-            self._seen.clear()
-
-    def _fits(self, size: int) -> bool:
-        return not self._begun or self.bytes + size <= self.limit
-
-    def _begin(self, connection: KafkaConnection, size: int) -> None:
-        self._begun[connection] = size
-        self.bytes += size
-
-    def _close_stalled(self) -> None:
-        """Close stalled connections that hold memory which others are waiting for."""
-        self._timer = self._reactor.callLater(STALL_SCAN_INTERVAL_S, self._close_stalled)
-        now, before, self._seen = self._reactor.seconds(), self._seen, {}
-        for connection in list(self._begun):
-            movement = connection.movement()
-            known = before.get(connection)
-            since = known[1] if known is not None and known[0] == movement else now
-            if movement is not None and now - since >= STUCK_S:
-                connection.give_up()
-            else:
-                self._seen[connection] = movement, since
 
 
 # Graceful shutdown: send all pending responses, then close the connections.

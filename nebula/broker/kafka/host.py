@@ -123,7 +123,9 @@ class ServiceHost:
         self.level = ClusterLevel(cluster, peers, self.schemas.prepare_level)
         self.operations = AdminOperations(cluster, self.authorizer)
         self.operations.add([*self.level.operations(), *credential_operations(cluster)])
-        self.publisher = InProcessPublisher(cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas)
+        self.publisher = InProcessPublisher(
+            cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas, self.budget
+        )
         self.letters = DeadLetters(cluster, self.topics, self.publisher, reactor)
         owners = self._produce_api(batches), *self._owners(listeners, awaited)
         self.calls = Calls(owners, cluster, replicas, self.authorizer, self.quotas, self.turns)

@@ -16,6 +16,8 @@ from nebula.broker.kafka.apis.produce import validate_produced_batch
 from nebula.broker.kafka.calls import publish_batch
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, pause
+from nebula.broker.replicas.commit_budget import CommitBudget
+from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.admission import Admission, TopicNotWritable
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
@@ -44,9 +46,11 @@ class InProcessPublisher:
     _reactor: Clock
     _wall_ms: Callable[[], int]
     _schemas: SchemaTopic
+    _budget: CommitBudget
 
     def __attrs_post_init__(self) -> None:
         self._turn = 0
+        self._producer = InternalProducer(self._budget, "the node's own process")
 
     def publish(
         self,
@@ -76,8 +80,10 @@ class InProcessPublisher:
             known = self._cluster.topic(topic)
             if known is not None:
                 index = self._partition(len(known.partitions), key) if partition is None else partition
+                await self._producer.wait_for_budget(len(batch))
                 try:
-                    return await self._send(known, topic, index, batch)
+                    with self._producer.reserving(len(batch)):
+                        return await self._send(known, topic, index, batch)
                 except InvalidBatch:
                     raise  # it would be refused again
                 except NebulaError as refused:

@@ -29,16 +29,17 @@ from nebula.broker.disk.descriptors import max_client_connections
 from nebula.broker.disk.system import descriptor_limit
 from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, WritableTopics
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, RefusedBatches
-from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, RequestMemory, limit_silence
+from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, limit_silence
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
+from nebula.broker.kafka.request_memory import RequestMemory
 from nebula.broker.kafka.response_memory import SMALL_BYTES, ResponseMemory
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.memory import MemoryLimits
-from nebula.broker.replicas.commit_budget import MIN_STALL_S, BudgetAccount, CommitBudget
+from nebula.broker.replicas.commit_budget import BudgetAccount, CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
@@ -73,7 +74,6 @@ def queued(transport: Any, which: int = TIOCOUTQ) -> int:
 
 class ClientProtocol(FramedProtocol):
     max_frame = MAX_FRAME
-    waits_for_budget = True
     log = Logger()
 
     def __init__(self, server: NodeServer) -> None:
@@ -262,7 +262,7 @@ class ClientProtocol(FramedProtocol):
                 return self.wait_for_budget(len(frame))
             self.writable.is_fetching = False
             self._server.sockets.offer(self)
-            may_be_refused = self.refused.rows or self.account.waited_s > MIN_STALL_S
+            may_be_refused = self.refused.rows or self.account.may_be_overdue
             single = None if may_be_refused else self._singles.read(frame)
             if (
                 single is not None
@@ -300,7 +300,7 @@ class ClientProtocol(FramedProtocol):
             self._server.budget.wait(self.account, size, self.caller(self.client_id).describe(), self._budget_granted)
 
     def _budget_granted(self) -> None:
-        if self.account.credit > self._server.budget.max_request_bytes or self.account.waited_s > MIN_STALL_S:
+        if self.account.credit > self._server.budget.max_request_bytes or self.account.may_be_overdue:
             self.detach()  # only Python divides a request, or checks its timeout
         if self.take_back is not None:
             self._server.sockets.grant_credit(self)

@@ -27,6 +27,8 @@ from nebula.broker.mirrors.sources import SourceClient, describe_error
 from nebula.broker.mirrors.types import CopyState, MirrorRefused
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.commit_budget import CommitBudget
+from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.mirrors import ClaimMirroredLogs, MirroredLog, SetMirroredLogs, is_same_topic
@@ -107,6 +109,7 @@ class MirrorFetcher:
     _cluster: ClusterView
     _clock: DatedClock
     _turns: Turns
+    _budget: CommitBudget
     _led: Callable[[], Iterator[tuple[Replica, Topic]]]
     """Yields the mirror's partitions that this node leads."""
     _on_skipped: Callable[[str, int], None]
@@ -303,8 +306,9 @@ class MirrorFetcher:
                 await self._guarded(outside[tp], self._adjust(outside[tp], found))
         await self._store_logs([each for each in due if each.copy.next_log is not None])
         served = []
+        producer = InternalProducer(self._budget, f"the mirror {self._name}")
         for each, before in positions.items():
-            await self._guarded(each, each.copy.append(pace))
+            await self._guarded(each, each.copy.append(pace, producer))
             if each.copy.has_row and each.copy.position > before:
                 each.served_at = self._clock.seconds()
                 served.append(each)

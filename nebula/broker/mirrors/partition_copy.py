@@ -15,6 +15,7 @@ A response is handled in two steps, `read` and `append`, and new epochs are comm
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from twisted.internet.defer import Deferred, succeed
@@ -28,12 +29,13 @@ from nebula.broker.mirrors.tail_comparison import TailComparison, is_compacted
 from nebula.broker.mirrors.types import LocalLog
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace
+from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.configs import effective_config
 from nebula.cluster.mirrors import MIRROR, NO_LOSSES, MirroredLog, MirrorLosses, ReportMirrorLoss
 from nebula.cluster.topics import Topic
 from nebula.levels import CHECKED_MIRRORS
-from nebula.model import InvalidBatch, NotLeading, Offset, Position
+from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, Position
 from nebula.records.batch import HEADER_SIZE, HORIZON, Header, read_header
 from nebula.records.compaction import WIDEST, filler_batch, with_later_horizon
 from nebula.records.entries import follow_entry
@@ -294,7 +296,7 @@ class PartitionCopy:
             behind_ms = min(behind_ms, int(self.lag_seconds * 1000))
         return behind_ms > int(effective_config(self.topic.configs, "delete.retention.ms"))
 
-    async def append(self, pace: Pace) -> None:
+    async def append(self, pace: Pace, producer: InternalProducer) -> None:
         """Append what `read` has kept, with fillers for the other offsets.
 
         :raises NebulaError: some of it was not appended.
@@ -303,11 +305,13 @@ class PartitionCopy:
         if self._end < self._pending_end:
             self._check_unchanged()
             for header, batch in pending:
+                await producer.wait_for_budget(len(batch))
+                self._check_unchanged()
                 if header.base_offset != self._end:
                     self._fill(header.base_offset)
                 if header.count > header.last_offset_delta + 1:
                     raise InvalidBatch(f"the source's batch at offset {self._end} has more records than offsets")
-                self._append(batch, header)
+                self._append(batch, header, producer.reserve(len(batch)))
                 if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT):
                     await pace.rest()
                     self._check_unchanged()
@@ -325,8 +329,9 @@ class PartitionCopy:
             gap = bytearray(filler_batch(self._end, min(self._end + WIDEST, end), 0))
             self._append(gap, read_header(gap))
 
-    def _append(self, batch: bytearray, header: Header) -> None:
-        """Append one batch, or joined ones. `header` is the source's, and may still name a producer."""
+    def _append(self, batch: bytearray, header: Header, release: Callable[[], None] = lambda: None) -> None:
+        """Append one batch, or joined ones. `header` is the source's, and may still name a producer.
+        `release` is called when the append is committed, or has failed."""
         own = read_header(batch)
         followed = None
         if own.length < header.length:
@@ -334,11 +339,13 @@ class PartitionCopy:
             assert entry is not None and size == len(batch)
             own, followed = header, entry.followed
         self._end += header.last_offset_delta + 1
-        if self._end < self._pending_end:
-            return self.replica.append_then(batch, own, _ignore_commit, followed)
         committed: Deferred[None] = Deferred()
-        self.replica.append_then(batch, own, lambda _offset, _error: committed.callback(None), followed)
-        self.committed = committed
+        self.committed = committed.addCallback(lambda _none: release())
+        try:
+            self.replica.append_then(batch, own, lambda _offset, _error: committed.callback(None), followed)
+        except NebulaError:
+            committed.callback(None)
+            raise
 
     def follow_source(self) -> None:
         """Note how far the mirror has caught up, and move its log start to the source's."""
@@ -362,7 +369,3 @@ def _extend(epochs: list[tuple[int, Offset]], epoch: int, first: Offset) -> None
     """Note that the offsets from `first` on have this epoch."""
     if epoch != (epochs[-1][0] if epochs else NO_EPOCH):
         epochs.append((epoch, first))
-
-
-def _ignore_commit(_offset: Offset, _error: Exception | None) -> None:
-    """Ignore a commit: the last batch of a response reports the result for all."""

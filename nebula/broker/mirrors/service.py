@@ -66,6 +66,7 @@ from nebula.broker.mirrors.types import (
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -135,6 +136,7 @@ class Mirrors(NodeService):
     _clock: DatedClock
     _reactor: Any
     _turns: Turns
+    _budget: CommitBudget
 
     def __attrs_post_init__(self) -> None:
         """:raises StartRefused: the sources file cannot be used."""
@@ -204,7 +206,14 @@ class Mirrors(NodeService):
         return RunningMirror(
             client,
             MirrorFetcher(
-                name, client, self._cluster, self._clock, self._turns, partial(self._led, name), count_skipped
+                name,
+                client,
+                self._cluster,
+                self._clock,
+                self._turns,
+                self._budget,
+                partial(self._led, name),
+                count_skipped,
             ),
             MirrorSynchronizer(
                 name, client, self._cluster, self._clock, self._topics, self, lambda: self._authorizer.enabled

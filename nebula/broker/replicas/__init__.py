@@ -15,7 +15,7 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
   heartbeats. `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them.
   `rounds`: visits all replicas, a few at a time. `log_checkpoints`: chooses the logs that get a checkpoint.
   `peer_disks`: the other nodes whose disks are full.
-- `commit_budget`: how much the node accepts from producers.
+- `commit_budget`: how much the node accepts from producers. `internal_producer`: those without a connection.
 - `repair`: repairs corrupt replicas. `catch_up`: paces the reads for followers that are behind.
   `read_ahead`: loads old records into the page cache. `samples`: figures for metrics.
 - `host`: assembles the package for the node, the simulator and the tests.

@@ -16,7 +16,8 @@ Rules:
    A request above `max_request_bytes` queues batch by batch.
 4. If a round is overdue, its bytes are *stalled*, as in a partition without a quorum. They do not count any more.
    Their own connections wait until these bytes are committed or have failed, or for `MAX_BEHIND_STALLED_S`.
-5. Only produce requests count and wait. Offset commits, transaction markers and the controller's commands do not.
+5. Produce requests count and wait, and so do the writers of `internal_producer.py`. Offset commits, transaction markers
+   and the controller's commands do not.
 
 The fast path applies rule 2 to its connections, counts their bytes, and queues here (`native/src/produce.c`).
 """
@@ -74,6 +75,11 @@ class BudgetAccount:
         self.queued_at = -inf
         self.waited_s = 0.0
         """During `on_granted`: for how long the request has waited."""
+
+    @property
+    def may_be_overdue(self) -> bool:
+        """During `on_granted`: whether the request has waited so long that its timeout must be checked."""
+        return self.waited_s > MIN_STALL_S
 
 
 class ReservedBytes:

@@ -7,13 +7,12 @@ import tempfile
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.http.console.console_users import http_caller
-from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.replicas.commit_budget import MAX_BEHIND_STALLED_S, MIN_BYTES
 from nebula.model import Position
 from nebula.raft.messages import Vote
 from nebula.records.record import read_records
 from nebula.wire import errors
+from tests.broker.kafka.api_case import values
 from tests.broker.kafka.test_client_sockets import SocketCase
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
 from tests.support.apis import Api
@@ -136,16 +135,30 @@ class BacklogTests(SynchronousTestCase):
             self.leader.acknowledge()
         self.assertEqual((self.stored(), self.budget.waiting), ([0], 0))
 
-    def test_records_over_http_wait_too(self) -> None:
-        """If this failed, a bulk load over HTTP would bypass the budget."""
-        self.publish(self.leader.client, 0, 20)
-        request = wire.decode_request(self.large_request())
-        del request.body["topic_data"][1:], request.body["topic_data"][0]["partition_data"][1:]
-        pending = self.leader.calls.dispatch(request, http_caller(ANONYMOUS, "127.0.0.1"))
-        self.assertEqual(self.budget.waiting, 2)
-        for _ in range(4):
+    def test_the_batches_of_a_large_request_share_its_timeout(self) -> None:
+        """If this failed, the rest of a request would be stored long after its client has sent it again."""
+        self.other.frame_received(self.large_request())
+        for _ in range(3):
+            self.clock.advance(5)
             self.leader.acknowledge()
-        self.assertEqual(self.successResultOf(pending)["responses"][0]["partition_responses"][0]["error_code"], 0)
+        response = wire.decode_response(Api.Produce, 7, memoryview(self.other.answers[0]))[1]
+        self.assertEqual(values(response, "error_code")[:3], [0, 0, errors.REQUEST_TIMED_OUT])
+
+    def test_records_of_the_nodes_own_process_wait_in_order(self) -> None:
+        """If this failed, an application that embeds a node would bypass the budget, or its small records would
+        overtake its large ones."""
+
+        def publish(number):
+            return self.leader.broker.publisher.publish("t", None, b"%06d" % number + bytes(number % 2 * RECORD_BYTES))
+
+        pending = [publish(number) for number in range(60)]
+        pending[0].addCallback(lambda _result: publish(60))
+        self.assertEqual((self.leader.replica.end.offset, self.budget.waiting), (21, 1))
+        for _ in range(10):
+            self.leader.run()
+            self.leader.acknowledge()
+        self.assertEqual([self.successResultOf(each)["offset"] for each in pending], [60, *range(1, 60)])
+        self.assertEqual((self.stored(), self.budget.uncommitted), (list(range(61)), 0))
 
     def test_others_go_on(self) -> None:
         """If this failed, one partition's full pipeline would keep other connections' requests

@@ -3,11 +3,9 @@
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail
-from twisted.internet.task import Clock
-from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.broker.kafka.connection_limits import IdleClients, RequestMemory
+from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.server import END_SOON_S
 from nebula.cluster.access.users import DropCredential
 from tests.broker.kafka.api_case import ApiTestCase
@@ -76,10 +74,3 @@ class DisconnectTests(ApiTestCase):
             self.patch(kind, "tick", lambda part: ticked.add(type(part)))
         broker.expire()
         self.assertEqual(ticked, parts)
-
-
-class RequestOrderTests(SynchronousTestCase):
-    def test_a_small_request_does_not_overtake_a_waiting_one(self):
-        """If this failed, a large request could wait for memory for ever."""
-        memory = RequestMemory(Clock(), 1000)
-        self.assertEqual([memory.admit(Mock(), size) for size in (1, 1000, 1)], [True, False, False])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import Mock
 
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
@@ -71,6 +72,14 @@ class RequestMemoryTests(SynchronousTestCase):
             self.end_turn()
         self.assertEqual(self.looked_at, [protocol for protocol, _transport in clients])
         self.assertEqual((self.server.request_memory.bytes, self.clock.getDelayedCalls()), (0, []))
+
+    def test_small_requests_overtake_large_ones(self) -> None:
+        """If this failed, a large group's offset commit would wait for all bulk loads, or these would starve."""
+        memory, (holder, bulk, commit) = self.server.request_memory, (Mock(), Mock(), Mock())
+        self.assertEqual([memory.admit(holder, SIZE), memory.admit(bulk, 2 * SIZE)], [True, False])
+        self.assertEqual([memory.admit(commit, 70_000) for _ in range(3)], [True, True, False])
+        memory.release(holder)
+        self.assertEqual((bulk.admitted.call_count, commit.admitted.call_count), (1, 0))
 
     def test_a_request_that_waits_for_room_counts(self) -> None:
         """If this failed, what waits for a slow partition would be without bound, for other connections go on."""

@@ -274,6 +274,7 @@ class ManualMirrorCase(SynchronousTestCase):
             clock=node.clock,
             reactor=node.clock,
             turns=node.broker.turns,
+            budget=node.broker.budget,
         )
         self.mirrors.serve_peers()
         self.operations = {each.name: each for each in self.mirrors.operations()}

@@ -6,6 +6,7 @@ from twisted.internet.defer import Deferred, ensureDeferred, fail, succeed
 
 from nebula.broker.mirrors.service import LOSS_SHOWN_MS
 from nebula.broker.mirrors.tail_comparison import read_committed
+from nebula.broker.replicas.commit_budget import MIN_BYTES, BudgetAccount
 from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirrorLoss, SetMirror, SetMirroredLogs
 from nebula.errors.client import ConnectionLost
 from nebula.model import NotLeading
@@ -33,6 +34,18 @@ class CopyTests(ManualMirrorCase):
         self.assertEqual(self.records(), {0: "a=1", 2: "c=3", 4: "e=5", 5: "f=6"})
         self.assertEqual((self.partition()["end"], self.partition()["state"], self.problems()), (7, "copying", ""))
         self.assert_obstacles()
+
+    def test_copies_wait_for_the_commit_budget(self):
+        """If this failed, a mirror's first copy would delay the producers of the cluster's own topics."""
+        self.follow()
+        budget = self.node.broker.budget
+        others = budget.reserve(BudgetAccount(), MIN_BYTES)
+        self.log.publish("d=" + "4" * 50_000)
+        self.run_for(1)
+        self.assertEqual((self.records(), budget.waiting), (COPIED, 1))
+        budget.release(others)
+        self.run_for(1)
+        self.assertEqual((len(self.records()), budget.uncommitted), (4, 0))
 
     def test_copying_resumes_after_a_restart(self):
         """If this failed, a restart would repeat records, drop some or stop the partition."""

@@ -33,7 +33,6 @@ class NoConnection:
 
     open = True
     login = None
-    waits_for_budget = False
 
     def __init__(self) -> None:
         self.refused = RefusedBatches()

@@ -11,6 +11,7 @@ import base64
 import math
 import re
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import sha256
@@ -40,6 +41,8 @@ from nebula.broker.http.source import RecordRequestRefused as RecordRequestRefus
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock, pause, with_timeout
+from nebula.broker.replicas.commit_budget import CommitBudget
+from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.errors.client import InvalidArgument
@@ -259,9 +262,10 @@ class HttpRecords:
         waiting: Aside,
         schemas: SchemaRegistry,
         topics: TopicCreation,
+        budget: CommitBudget,
     ) -> None:
         """:param in_thread: computes on another thread. :param waiting: waits there for another process."""
-        self._waiting, self._topics = waiting, topics
+        self._waiting, self._topics, self._budget = waiting, topics, budget
         self.tables: set[TaskProcess] = set()
         self._cluster, self._authorizer, self._dispatch, self._calls = cluster, authorizer, dispatch, calls
         self._clock, self._caller, self._in_thread, self._schemas = clock, caller, in_thread, schemas
@@ -317,12 +321,17 @@ class HttpRecords:
         frame = bytearray(b"".join(wire.encode_request(key, VERSIONS[name], 0, CLIENT_ID, body))[4:])
         if node is None:
             return None
+        producer = None
+        if name == "Produce":
+            producer = InternalProducer(self._budget, caller._replace(client_id=CLIENT_ID).describe())
+            await producer.wait_for_budget(len(frame))
         try:
             if node == self._cluster.me.node:
                 encoded = await with_timeout(self._clock, CALL_S, Deferred.fromCoroutine(self._here(frame, *who)))
             else:
-                asked = self._calls.ask(node, forward_kafka_request, base64.b64encode(frame).decode(), *who)
-                encoded = base64.b64decode(await asked)
+                with producer.reserving(len(frame)) if producer else nullcontext():
+                    asked = self._calls.ask(node, forward_kafka_request, base64.b64encode(frame).decode(), *who)
+                    encoded = base64.b64decode(await asked)
         except (NebulaError, TimeoutError):
             return None
         response = wire.decode_response(key, VERSIONS[name], memoryview(encoded))[1]

@@ -26,6 +26,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.services.service import NodeService
 from nebula.broker.settings import NodeSettings
@@ -57,6 +58,7 @@ class RestService(NodeService):
         caller: Callable[[str, str], Caller],
         identity: Identity,
         schedules: Schedules,
+        budget: CommitBudget,
     ) -> None:
         """:param reader: authenticates an `Authorization` header from an address.
 
@@ -79,6 +81,7 @@ class RestService(NodeService):
             partial(run_in_thread, self._threads[1], False),
             self.registry,
             topics,
+            budget,
         )
         self._schedules = HttpSchedules(cluster, self._records, schedules, clock, in_thread)
 

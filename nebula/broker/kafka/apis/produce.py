@@ -70,16 +70,14 @@ class _Produce:
 
     __slots__ = ("body", "caller", "done", "left", "looked_at", "release", "response", "tp", "version")
 
-    def __init__(
-        self, response: bodies.ProduceResponse, body: bodies.ProduceRequest, caller: Caller, version: int
-    ) -> None:
-        self.response = response
+    def __init__(self, body: bodies.ProduceRequest, caller: Caller, version: int, looked_at: int = 0) -> None:
+        self.response: bodies.ProduceResponse = {"responses": [], "throttle_time_ms": 0}
         self.body = body
         self.caller = caller
         self.version = version
         self.tp: NamedPartition = (None, -1)
         """The partition of the current batch."""
-        self.looked_at = 0
+        self.looked_at = looked_at
         """The number of records inspected so far, for topics with per-record requirements."""
         self.left = 0
         self.done: Deferred[bodies.ProduceResponse] | None = None
@@ -147,24 +145,31 @@ class ProduceApi:
         """
         caller.connection.refused.next_request()
         sizes = [len(part["records"] or b"") for data in body["topic_data"] for part in data["partition_data"]]
-        if (len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes) or not caller.connection.waits_for_budget:
+        if len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes:
             return Deferred.fromCoroutine(self._produce_each(body, version, caller))
-        return self._produce_all(body, version, caller)
+        return self._produce_all(_Produce(body, caller, version), caller.connection.account.waited_s)
 
     async def _produce_each(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
     ) -> bodies.ProduceResponse | None:
-        """Handle each batch as a request of its own, when the commit budget admits it."""
+        """Handle each batch as a request of its own, when the commit budget admits it.
+        The batches share the request's timeout, and those of one reactor turn share `MAX_INSPECTED_RECORDS`."""
         response: bodies.ProduceResponse = {"responses": [], "throttle_time_ms": 0}
-        outcomes = []
+        account, outcomes = caller.connection.account, []
+        waited_s, looked_at = account.waited_s, 0
         with requests_paused(caller.connection):
             for data in body["topic_data"]:
                 rows: list[bodies.ProduceResponsePartitionResponses] = []
                 response["responses"].append(_topic_row(data, rows))
                 for part in data["partition_data"]:
-                    await self._admitted(caller, len(part["records"] or b""))
+                    size = len(part["records"] or b"")
+                    while not _is_overdue(body, waited_s) and not self.budget.admits(account, size):
+                        await self._wait_for_budget(caller, size)
+                        waited_s, looked_at = waited_s + account.waited_s, 0
                     single: bodies.ProduceRequest = {**body, "topic_data": [{**data, "partition_data": [part]}]}
-                    outcomes.append((rows, self._produce_all(single, version, caller)))
+                    call = _Produce(single, caller, version, looked_at)
+                    outcomes.append((rows, self._produce_all(call, waited_s)))
+                    looked_at = call.looked_at
         for rows, outcome in outcomes:
             if (result := await outcome if isinstance(outcome, Deferred) else outcome) is not None:
                 rows += result["responses"][0]["partition_responses"]
@@ -172,26 +177,24 @@ class ProduceApi:
                     response["node_endpoints"] = result["node_endpoints"]
         return response if body["acks"] else None
 
-    async def _admitted(self, caller: Caller, size: int) -> None:
-        """Wait for the commit budget. :raises CloseConnection: the client has disconnected."""
+    async def _wait_for_budget(self, caller: Caller, size: int) -> None:
+        """:raises CloseConnection: the client has disconnected."""
         connection = caller.connection
-        while not self.budget.admits(connection.account, size):
-            granted: Deferred[None] = Deferred(lambda _granted: self.budget.cancel(connection.account))
-            closed = partial(granted.errback, CloseConnection())
-            connection.at_close.add(closed)
-            self.budget.wait(connection.account, max(1, size), caller.describe(), partial(granted.callback, None))
-            await granted
-            connection.at_close.discard(closed)
+        granted: Deferred[None] = Deferred()
+        closed = partial(granted.errback, CloseConnection())
+        connection.at_close.add(closed)
+        self.budget.wait(connection.account, max(1, size), caller.describe(), partial(granted.callback, None))
+        await granted
+        connection.at_close.discard(closed)
 
     def _produce_all(
-        self, body: bodies.ProduceRequest, version: int, caller: Caller
+        self, call: _Produce, waited_s: float
     ) -> bodies.ProduceResponse | Deferred[bodies.ProduceResponse] | None:
-        """Append all batches of a request now."""
-        responses: list[bodies.ProduceResponseResponses] = []
-        call = _Produce({"responses": responses, "throttle_time_ms": 0}, body, caller, version)
+        """Append all batches of a request, which has waited for the commit budget for `waited_s`."""
+        body, caller, version, responses = call.body, call.caller, call.version, call.response["responses"]
         refused = caller.connection.refused
         account, nbytes = caller.connection.account, 0
-        is_overdue = body["acks"] and account.waited_s > MIN_STALL_S and account.waited_s * 1000 > body["timeout_ms"]
+        is_overdue = _is_overdue(body, waited_s)
         for data in body["topic_data"]:
             name, topic_id = data.get("name", ""), data.get("topic_id", b"")
             topic = self.cluster.topic(name, topic_id)
@@ -363,6 +366,10 @@ def validate_produced_batch(
     if header.codec == ZSTD and version < ZSTD_SINCE:  # gotcha 18
         raise RefusedBatch("unsupported_codec", "zstd requires Produce v7 or later")
     return header
+
+
+def _is_overdue(body: bodies.ProduceRequest, waited_s: float) -> bool:
+    return body["acks"] != 0 and waited_s > max(MIN_STALL_S, body["timeout_ms"] / 1000)
 
 
 def _topic_row(

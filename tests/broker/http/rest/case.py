@@ -90,6 +90,7 @@ class RestCase(SynchronousTestCase):
             caller=http_caller,
             identity=broker.identity,
             schedules=self.schedules,
+            budget=broker.budget,
         )
 
     def _authenticate(self, _authorization, host):

@@ -13,6 +13,7 @@ from nebula.broker.control.change_refusals import TooManyPartitions
 from nebula.broker.http.rest import posted
 from nebula.broker.http.rest.calls import forward_kafka_request
 from nebula.broker.http.rest.records import RETRY_TIMEOUT_S
+from nebula.broker.replicas.commit_budget import MIN_BYTES, BudgetAccount
 from nebula.broker.schedules.service import MAX_LISTED
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.levels import SCHEDULES
@@ -174,6 +175,33 @@ class PublishingTests(RestCase):
         self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
         self.assertEqual((self.json(f"{POST}?partition=0")["offset"], receivers), (1, ["n2"]))
         self.assertEqual(self.kafka.callers(), {("User:root", "/127.0.0.7", "http")})
+
+    def test_large_records_wait_for_the_commit_budget(self):
+        """If this failed, a bulk load over HTTP would bypass the budget, or a small record would wait for it."""
+        budget = self.node.broker.budget
+        others = budget.reserve(BudgetAccount(), MIN_BYTES)
+        large = self.send(f"{POST}?partition=0", bytes(50_000))
+        self.assertEqual((self.json(f"{POST}?partition=0")["offset"], budget.waiting), (0, 1))
+        budget.release(others)
+        self.assertEqual((finish(self.node, large).status, budget.uncommitted), (200, 0))
+
+    def test_records_wait_before_they_are_forwarded(self):
+        """If this failed, a bulk load over HTTP would queue in front of the heartbeats to the leader."""
+        ask, forwarded = self.node.peer_calls.ask, []
+
+        def forward(_node, *call):
+            forwarded.append(Deferred().addCallback(lambda _none: ask("n1", *call)))
+            return forwarded[-1]
+
+        self.reply(f"{POST}?partition=0")
+        self.patch(self.node.peer_calls, "ask", forward)
+        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
+        for count, pending in enumerate([self.send(f"{POST}?partition=0", bytes(MIN_BYTES)) for _ in range(2)], 1):
+            self.node.run()
+            self.assertEqual(len(forwarded), count)
+            forwarded[-1].callback(None)
+            self.assertEqual(finish(self.node, pending).status, 200)
+        self.assertEqual(self.node.broker.budget.uncommitted, 0)
 
     def test_a_topic_that_cannot_be_created(self):
         """If this failed, a request would wait for ever without a controller, or retry at the partition limit."""
