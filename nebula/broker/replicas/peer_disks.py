@@ -54,9 +54,10 @@ class PeerDisks:
         if not self.full or replica.group == CONTROLLER:  # its log is written on a full disk too
             return []
         voters = replica.members.voters
-        reached = [voter.node for voter in voters if voter == self._me or self._presence.reached(voter)]
-        full = [name for name in reached if name in self.full]
-        return full if len(reached) - len(full) < max(min_durable, majority_of(len(voters))) else []
+        reached = {voter.node for voter in voters if voter == self._me or self._presence.reached(voter)}
+        if len(reached - self.full) >= max(min_durable, majority_of(len(voters))):
+            return []
+        return [voter.node for voter in voters if voter.node in self.full]
 
     def require_space(self, replica: LedReplica, min_durable: int = 1) -> None:
         """Check that enough voters have disk space for a leader's next batch.

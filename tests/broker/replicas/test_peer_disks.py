@@ -50,6 +50,12 @@ class RefusalTests(SynchronousTestCase):
         self.node.presence.died("n3")
         self.assert_refused(DiskFull, self.node.publish)
 
+    def test_full_followers_that_are_silent(self):
+        """If this failed, a pause of the followers would let a batch in, which its producer later sends again."""
+        self.fill("n2", "n3")
+        self.patch(self.node.presence, "reached", lambda _voter: False)
+        self.assert_refused(DiskFull, self.node.publish)
+
     def test_a_majority_with_space(self):
         """If this failed, one full disk would stop a partition, or writes would not resume."""
         self.fill("n2", "n3", "n4")
