@@ -46,7 +46,7 @@ class _Encoder:
         Only arrays of the message itself are checked for it, not nested ones."""
         self.flexible = flexible
         self.source = FunctionSource("out, body")
-        self.source.names.update(compact=COMPACT, filled=_filled, put_bytes=_put_bytes, put_tags=_put_tags)
+        self.source.names.update(compact=COMPACT, filled=_filled, put_bytes=_put_bytes, sized=_sized)
         self.source.names["pack_error"] = struct.error
         self.source.line("put = out.append")
 
@@ -64,7 +64,7 @@ class _Encoder:
                     source.line(f"{value} = {get}({field.name!r})")
                     self.value(field, value)
         if self.flexible:
-            self._tags([f for f in here if f.tag is not None], body, get)
+            self._tags([f for f in here if f.tag is not None], get)
 
     def _numbers(self, run: list[Field], get: str) -> None:
         """Pack adjacent numbers with one call. Packing None raises, and only then the defaults are filled in."""
@@ -139,20 +139,29 @@ class _Encoder:
             with source.block(f"for {item} in {value}"):
                 self.value(Field(field.name, field.type[:-2] or "{}", fields=field.fields), item)
 
-    def _tags(self, tagged: list[Field], body: str, get: str) -> None:
+    def _tags(self, tagged: list[Field], get: str) -> None:
         """Write the code for tagged fields. They are rare, so an absent one costs only a look-up in the dict."""
+        source = self.source
+        source.line(f"put({NO_TAGS!r})")
         if not tagged:
-            self.source.line(f"put({NO_TAGS!r})")
             return
-        rows = []
-        for field in sorted(tagged, key=lambda f: f.tag or 0):
-            writer = _Encoder(self.version, True)
-            writer.value(Field(field.name, field.type, nullable=field.nullable, fields=field.fields), "body")
-            rows.append((field.tag, field.name, _default(field), writer.source.compile(f"encode {field.name}")))
-        with self.source.block("if " + " is ".join([*(f"{get}({row[1]!r})" for row in rows), "None"])):
-            self.source.line(f"put({NO_TAGS!r})")
-        with self.source.block("else"):
-            self.source.line(f"put_tags(out, {body}, {self.source.constant(rows)})")
+        with source.block("if not " + " is ".join([*(f"{get}({field.name!r})" for field in tagged), "None"])):
+            source.line("first_tag = len(out)")
+            for field in sorted(tagged, key=lambda f: f.tag or 0):
+                source.line(f"value = {get}({field.name!r})")
+                with source.block(f"if value is not None and value != {source.constant(_default(field))}"):
+                    source.line(f"put({self._tagged_value(field)})")
+            source.line("out[first_tag - 1] = compact[len(out) - first_tag - 1]")  # the number of tags, as a varint
+
+    def _tagged_value(self, field: Field) -> str:
+        """The expression for one chunk with a field's tag, its size, and the variable `value`."""
+        tag = uvarint(field.tag or 0)
+        if field.type in NUMBERS:
+            shape = struct.Struct(">" + NUMBERS[field.type])
+            return f"{tag + uvarint(shape.size)!r} + {self.source.constant(shape.pack)}(value)"
+        writer = _Encoder(self.version, True)
+        writer.value(Field(field.name, field.type, nullable=field.nullable, fields=field.fields), "body")
+        return f"{tag!r} + sized({self.source.constant(writer.source.compile(f'encode {field.name}'))}, value)"
 
 
 def _filled(values: Sequence[Any], defaults: Sequence[int]) -> list[Any]:
@@ -183,19 +192,12 @@ def _default(field: Field) -> Any:
     return [] if field.type.endswith("[]") else {"uuid": NO_ID, "string": ""}.get(field.type, b"")
 
 
-def _put_tags(out: list[Buffer], body: dict[str, Any], known: list[tuple[int, str, Any, Encode]]) -> None:
-    """Append the tagged fields whose value is neither None nor their default."""
-    sent = [
-        (tag, value, write)
-        for tag, name, default, write in known
-        if (value := body.get(name)) is not None and value != default
-    ]
-    out.append(uvarint(len(sent)))
-    for tag, value, write in sent:
-        part: list[Buffer] = []
-        write(part, value)
-        raw = b"".join(part)
-        out.append(uvarint(tag) + uvarint(len(raw)) + raw)
+def _sized(encode: Encode, value: Any) -> bytes:
+    """An encoded value after its size."""
+    chunks: list[Buffer] = []
+    encode(chunks, value)
+    raw = b"".join(chunks)
+    return uvarint(len(raw)) + raw
 
 
 def uvarint(number: int) -> bytes:
