@@ -51,7 +51,8 @@ class ShareExcerpts:
         self._kept.clear()
 
     def reduce(self, batches: Sequence[Buffer], rows: Sequence[Acquired]) -> list[Buffer]:
-        """Replace each batch with an excerpt if the rows have at most half of its offsets. Both are in order."""
+        """Replace each batch with an excerpt if the rows have at most half of its offsets. Both are in order.
+        Batches of which the rows have all offsets may be joined in one chunk."""
         found, at = list(batches), 0
         for number, batch in enumerate(batches):
             if len(batch) < MIN_BATCH_BYTES and not batch[ATTRIBUTES_AT] & CODEC_MASK:

@@ -38,32 +38,45 @@ class TailReader:
         self, first: Offset, count: int, max_bytes: int, below: Offset, refused: int = CONTROL
     ) -> tuple[list[Buffer], Offset]:
         """Whole batches from the one that has `first`, within the three limits, and their end.
-        The first may exceed `max_bytes`.
+        The first may exceed `max_bytes`. A batch that also has other offsets is a chunk of its own.
 
         There are none if an offset has no record, as after compaction, if a batch has one of the attributes `refused`,
         or if the log cannot be read, or not from the page cache.
         """
-        batches: list[Buffer] = []
-        end, goal = first, min(first + count, below)
+        chunks: list[Buffer] = []
+        end, goal, unpack = first, min(first + count, below), _BATCH.unpack_from
         while end < goal:
             if not (
                 self._first <= end < self._end
                 or self._read(end, min(max_bytes, (goal - end) * self._offset_bytes), below)
             ):
                 return [], first
-            at = self._at
-            base, length, attributes, delta, records = _BATCH.unpack_from(self._data, at)
-            after, size = base + delta + 1, length + LENGTH_FROM
+            data, start = self._data, self._at
+            base, length, attributes, delta, records = unpack(data, start)
+            after, at = base + delta + 1, start + length + LENGTH_FROM
             if after > end:
                 if base > end or after > below or attributes & refused or not records:
                     return [], first
-                if batches and size > max_bytes:
+                if chunks and at - start > max_bytes:
                     break
-                batches.append(self._data[at : at + size])
-                end, max_bytes = after, max_bytes - size
+                if base == end and after < goal:
+                    at, after = self._extend(at, after, start + max_bytes, min(goal, self._end), refused)
+                chunks.append(data[start:at])
+                end, max_bytes = after, max_bytes - (at - start)
             if after <= goal:  # otherwise the next reader may want the rest of this batch
-                self._at, self._first = at + size, after
-        return batches, end
+                self._at, self._first = at, after
+        return chunks, end
+
+    def _extend(self, at: int, end: Offset, max_at: int, max_end: Offset, refused: int) -> tuple[int, Offset]:
+        """Move a chunk's last byte and end offset past the plain batches that follow it, within a limit for each."""
+        data, unpack = self._data, _BATCH.unpack_from
+        while end < max_end:
+            base, length, attributes, delta, records = unpack(data, at)
+            following = at + length + LENGTH_FROM
+            if base != end or base + delta >= max_end or following > max_at or attributes & refused or not records:
+                break
+            at, end = following, base + delta + 1
+        return at, end
 
     def _read(self, offset: Offset, nbytes: int, below: Offset) -> bool:
         nbytes = max(nbytes, READ_AHEAD_BYTES)

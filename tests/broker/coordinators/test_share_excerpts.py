@@ -8,7 +8,7 @@ from nebula.broker.coordinators import share_excerpts
 from nebula.broker.coordinators.share_excerpts import ShareExcerpts
 from nebula.cluster.shares import Acquired
 from nebula.records import excerpts
-from nebula.records.batch import HEADER, HEADER_SIZE, LOG_APPEND_TIME, crc_ok, read_header, stamp
+from nebula.records.batch import HEADER, HEADER_SIZE, LOG_APPEND_TIME, crc_ok, read_header, stamp, walk
 from nebula.records.record import build_batch, read_records, sealed_batch
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 
@@ -53,6 +53,16 @@ class FetchTests(ShareGroupTestCase):
             taken = self.take(0), self.take(1, (0, 0, [ACCEPT])), self.take(2, (1, 1, [RELEASE]))
             self.assertEqual([job for job, _size in taken], [(values[0], 1), (values[1], 1), (values[1], 2)])
             self.assertLess(max(size for _job, size in taken), 300, codec)
+
+    def test_whole_batches_between_excerpts(self):
+        """If this failed, reducing a response's first or last batch would drop its neighbors, or not happen."""
+        values = [value for count in (10, 1, 1, 1, 10) for value in self.produce(jobs(count))]
+        self.beat("m", 0, ["t"])
+        self.fetch("m", 0, max_records=8, share_acquire_mode=1)
+        response = self.fetch("m", 1, max_records=7, share_acquire_mode=1)
+        self.assertEqual(self.got(response), [(value, 1) for value in values[8:15]])
+        chunks = response["responses"][0]["partitions"][0]["records"]
+        self.assertEqual([[header.count for _at, header in walk(each)] for each in chunks], [[2], [1, 1, 1], [2]])
 
     def test_slow_jobs(self):
         """If this failed, a batch would be decompressed again for each job that takes longer than a tick."""

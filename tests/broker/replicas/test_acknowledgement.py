@@ -21,7 +21,7 @@ from nebula.broker.replicas.tail_reader import TailReader
 from nebula.levels import FOURTH, NEWEST
 from nebula.model import START, DiskFull, InvariantBroken, NebulaError, NotLeading, Position, TopicPartition, Voter
 from nebula.raft import messages as m
-from nebula.records.batch import read_header, stamp
+from nebula.records.batch import read_header, stamp, walk
 from nebula.records.control import TransactionEnd, end_batch, term_marker
 from nebula.records.entries import Run
 from nebula.records.record import build_batch
@@ -363,7 +363,8 @@ class LifeCycleTests(SynchronousTestCase):
             (5, 1, 999, 5, 5),
         ):
             batches, found = reader.take(first, count, max_bytes, below)
-            self.assertEqual(([read_header(each).base_offset for each in batches], found), ([*range(first, end)], end))
+            offsets = [header.base_offset for each in batches for _at, header in walk(each)]
+            self.assertEqual((offsets, found), ([*range(first, end)], end))
 
     def test_a_sweep_finds_logs_that_are_not_open(self):
         """If this failed, the files of a topic that was deleted while the node was down would stay."""
@@ -425,6 +426,7 @@ class LifeCycleTests(SynchronousTestCase):
         self.assertEqual(
             [reader.take(first, 1, 999, below)[1] for first, below in ((0, 3), (1, 1), (0, 1), (2, 3))], [2, 1, 0, 2]
         )
+        self.assertEqual(reader.take(0, 3, 999, 3), ([], 0))
 
 
 class DormantReadTests(SynchronousTestCase):
