@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Callable
 
 
@@ -23,6 +24,23 @@ def lines_run(action: Callable[[], object]) -> int:
     finally:
         sys.settrace(before)
     return lines
+
+
+def calls_made(action: Callable[[], object], *packages: str) -> Counter[str]:
+    """How often `action` calls or resumes each Python function of these packages, by its qualified name."""
+    calls = Counter[str]()
+
+    def count(frame, event, _argument):
+        if event == "call" and frame.f_globals.get("__name__", "").startswith(packages):
+            calls[frame.f_code.co_qualname] += 1
+
+    before = sys.getprofile()
+    sys.setprofile(count)
+    try:
+        action()
+    finally:
+        sys.setprofile(before)
+    return calls
 
 
 class Name(str):

@@ -327,7 +327,6 @@ class LedSharePartition:
             machine.delivery_complete_count,
             spans,
             last.created_ms,
-            last.written_ms,
         )
         return self._state
 

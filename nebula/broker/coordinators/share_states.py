@@ -20,9 +20,9 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
-from twisted.internet.defer import Deferred, maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.python.failure import Failure
 
 from nebula.broker.calls.declaration import P, PeerCall
@@ -48,6 +48,7 @@ from nebula.model import GroupID, NebulaError, NodeName, Offset, Term, TopicPart
 from nebula.rare_branches import mark_rare
 from nebula.wire import errors
 
+T = TypeVar("T")
 INITIALIZE, READ, WRITE, DELETE, DESCRIBE = "begin", "read", "write", "end", "look"
 """The operations on states, as calls between nodes spell them."""
 REPLACED, DEAD_LETTERS = "replaced", "letters"
@@ -110,10 +111,12 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """Try once to store states that have one locator.
         Fires with an error code for each, or with 0 once it is durable.
 
-        The writes of a reactor turn are one call to each owner's node.
+        The writes of a reactor turn are one call to each other node that owns some.
         """
-        done: Deferred[list[int]] = Deferred()
         owner = self._owner(states[0][0])[0]
+        if owner == self._cluster.me.node:
+            return _gather([maybeDeferred(self._replace, *each) for each in states], lambda code, _state: code)
+        done: Deferred[list[int]] = Deferred()
         calls = self._writes.setdefault(owner, [PendingWrites([], [])])
         if len(calls[-1].rows) >= MAX_ROWS_PER_CALL:
             calls.append(PendingWrites([], []))
@@ -130,7 +133,7 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     async def _write_at(self, owner: NodeName | None, call: PendingWrites) -> None:
         try:
-            results = await self._ask(WRITE, owner, call.rows)
+            results = await self._call(owner, len(call.rows), access_share_states, WRITE, call.rows)
             codes = iter([code for (code, _state), _row in zip(results, call.rows, strict=True)])
         except Exception:  # every write needs a result, whatever the error
             failure = Failure()
@@ -294,16 +297,14 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 
     def serve_locally(self, operation: str, rows: Sequence[StateRow]) -> Deferred[list[StateResult]]:
         """Serve a request for the states that this node owns."""
+        keys = [ShareKey(*row[:3]) for row in rows] if operation in (INITIALIZE, DELETE) else []
+        replaced = list(filter(self._was_read, keys))
+        outcomes = [maybeDeferred(self._execute, operation, row) for row in rows]
+        self._notify(REPLACED, replaced)
+        return _gather(outcomes, _write_result if operation == WRITE else _state_result)
 
-        async def serve() -> list[StateResult]:
-            replaced = [ShareKey(*row[:3]) for row in rows] if operation in (INITIALIZE, DELETE) else []
-            replaced = [key for key in replaced if self._was_read(key)]
-            results = [maybeDeferred(self._execute, operation, row) for row in rows]
-            self._notify(REPLACED, replaced)
-            to_result = _write_result if operation == WRITE else _state_result
-            return [await done.addCallbacks(to_result, _error_result) for done in results]
-
-        return Deferred.fromCoroutine(serve())
+    def _replace(self, key: ShareKey, state: ShareState) -> Deferred[ShareState]:
+        return self.shard_with(key).replace(key, state)
 
     def _was_read(self, key: ShareKey) -> bool:
         """Whether this node owns the state, and a leader may have it in memory."""
@@ -347,17 +348,30 @@ def _encode_state(state: ShareState) -> Sequence[Any]:
     return [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:]]
 
 
-def _state_result(state: ShareState) -> StateResult:
-    return 0, _encode_state(state)
+def _state_result(code: int, state: ShareState | None) -> StateResult:
+    return code, state and _encode_state(state)
 
 
-def _write_result(state: ShareState) -> StateResult:
+def _write_result(code: int, state: ShareState | None) -> StateResult:
     """The result of a write. Its caller knows the state, but earlier releases expect one."""
-    return 0, [state.state_epoch]
+    return code, state and [state.state_epoch]
 
 
-def _error_result(failure: Failure) -> StateResult:
-    refused = failure.value
-    if not isinstance(refused, ShareRefused):
-        failure.raiseException()
-    return refused.kafka_code, None
+def _gather(outcomes: Sequence[Deferred[Any]], to_result: Callable[[int, ShareState | None], T]) -> Deferred[list[T]]:
+    """Fire with a result for each outcome, made of its error code and its state. Fail at an unexpected error."""
+    done: Deferred[list[T]] = Deferred()
+    results: dict[int, T] = {}
+
+    def settle(outcome: ShareState | Failure, index: int) -> None:
+        if not isinstance(outcome, Failure):
+            results[index] = to_result(0, outcome)
+        elif isinstance(outcome.value, ShareRefused):
+            results[index] = to_result(outcome.value.kafka_code, None)
+        elif not done.called:
+            done.errback(outcome)
+        if len(results) == len(outcomes):
+            done.callback([results[each] for each in range(len(results))])
+
+    for index, each in enumerate(outcomes):
+        each.addBoth(settle, index)
+    return done if outcomes else succeed([])

@@ -25,6 +25,7 @@ SMALL_PROBE, LARGE_PROBE = -1, -2
 """The IDs of probes. Those of calls are positive."""
 LARGE_PROBE_BYTES = 20_000
 """More than two jumbo frames, so that a large probe fills a packet at every MTU."""
+_compact_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
 class _QueuedProbe(NamedTuple):
@@ -134,5 +135,5 @@ class OutgoingCalls:
 
 
 def _frame(call: dict[str, Any]) -> bytes:
-    body = b"Q" + json.dumps(call).encode()
+    body = b"Q" + _compact_json(call).encode()
     return LENGTH.pack(len(body)) + body

@@ -19,6 +19,7 @@ from nebula.cluster.shares.records import ShareKey, ShareState
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 from tests.support.tiers import in_tier
+from tests.support.work import calls_made
 
 TIER = "quick"
 
@@ -222,6 +223,39 @@ class ReadTests(QueueTestCase):
         self.assertEqual([len(self.values(self.take("first", max_records=count))) for count in (1, 40)], [1, 40])
 
 
+class BacklogTests(QueueTestCase):
+    """The calls for a request that accepts its member's jobs, and takes the next ones."""
+
+    partitions = 1
+
+    def calls(self, jobs: int) -> Counter[str]:
+        for _ in range(3 * jobs):
+            self.publish("job")
+
+        def fetch(epoch: int) -> None:
+            accepted = [((epoch - 2) * jobs, (epoch - 1) * jobs - 1, [ACCEPT])] if epoch > 1 else []
+            self.response = self.fetch("first", epoch, *accepted, max_records=jobs, share_acquire_mode=1)
+
+        fetch(1)
+        fetch(2)
+        calls = calls_made(lambda: fetch(3), "nebula", "twisted.internet.defer")
+        self.assertEqual(len(self.got(self.response)), jobs)
+        return calls
+
+    def test_one_job(self) -> None:
+        """If this failed, a worker with one handler would wait longer between two jobs."""
+        calls = self.calls(1)
+        self.assertEqual((calls["RaftNode.propose"], calls["Deferred.fromCoroutine"]), (1, 0))
+        self.assertLess(calls.total(), 420, calls)
+
+    def test_many_jobs(self) -> None:
+        """If this failed, each prefetched job would cost calls, or a chunk of the response."""
+        one = self.calls(1).total()
+        self.setUp()
+        self.assertLess(self.calls(30).total(), one + 10)
+        self.assertEqual(len(self.response["responses"][0]["partitions"][0]["records"]), 1)
+
+
 class StateTests(QueueTestCase):
     """How acknowledgements are stored."""
 
@@ -337,6 +371,24 @@ class StateTests(QueueTestCase):
         for each in asked:
             self.failureResultOf(each, ShareRefused)
         self.assertEqual(shard.states[self.key()], before)
+
+    def test_results_in_the_order_of_the_states(self) -> None:
+        """If this failed, a refused state would be confirmed with the result of another one."""
+        states = self.node.shares.states
+        state = states.shard_with(self.key()).states[self.key()]
+        written = states.write([(self.key(index), state._replace(serial=state.serial + 1)) for index in (0, 99)])
+        self.assertNoResult(written)
+        self.node.run()
+        self.assertEqual(self.successResultOf(written), [0, errors.GROUP_ID_NOT_FOUND])
+
+    def test_an_unexpected_error(self) -> None:
+        """If this failed, a bug in a write would confirm acknowledgements, or leave them without a response."""
+        self.acquire()
+        self.patch(ShareStateShard, "replace", lambda *_given: 1 / 0)
+        asked = [self.accept(index) for index in range(2)]
+        self.node.run()
+        self.assertEqual([self.code(each) for each in asked], [errors.UNKNOWN_SERVER_ERROR] * 2)
+        self.assertEqual(len(self.flushLoggedErrors(ZeroDivisionError)), 1)
 
     def test_a_large_turn(self) -> None:
         """If this failed, many large states together would exceed the maximum batch size, and never be stored."""
