@@ -152,13 +152,9 @@ def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None
     """Await a coroutine in a copy of the current context, so that the context variables that it sets end with it.
     A task of its own would do that too, but takes an iteration of the event loop for each record."""
     run = copy_context().run
-    resume: Callable[[Any], Any] = steps.send
-    value = None
-    while True:
-        try:
-            awaited = run(resume, value)
-        except StopIteration:
-            return
+    awaited = run(next, steps.__await__(), steps)  # most end without waiting, and this raises no StopIteration
+    resume: Callable[[Any], Any]
+    while awaited is not steps:
         try:
             resume, value = steps.send, (yield awaited)
         except GeneratorExit:
@@ -166,6 +162,10 @@ def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None
             raise
         except BaseException as error:
             resume, value = steps.throw, error
+        try:
+            awaited = run(resume, value)
+        except StopIteration:
+            return
 
 
 def traceback_of(call: Any, thread: int | None) -> TracebackType | None:

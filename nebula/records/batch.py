@@ -141,6 +141,18 @@ def crc_ok(buf: Buffer, at: int = 0) -> bool:
     return bool(magic == 2 and length >= 49 and end <= len(buf) and crc32c(memoryview(buf)[at + CRC_FROM : end]) == crc)
 
 
+def valid_prefix(view: memoryview) -> tuple[int, int]:
+    """The start and the end of the last batch before the first one that is not `crc_ok`; (0, 0) if there is none."""
+    last, at, size, unpack = 0, 0, len(view), _PREFIX.unpack_from
+    while size - at >= HEADER_SIZE:
+        _, length, _, magic, crc = unpack(view, at)
+        end = at + LENGTH_FROM + length
+        if magic != 2 or not at + HEADER_SIZE <= end <= size or crc32c(view[at + CRC_FROM : end]) != crc:
+            break
+        last, at = at, end
+    return last, at
+
+
 def walk(buf: Buffer) -> Iterator[tuple[int, Header]]:
     """The index and the header of each batch. :raises InvalidBatch: the bytes do not end with a whole batch."""
     at, size = 0, len(buf)

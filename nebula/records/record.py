@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from crc32c import crc32c
 
@@ -79,6 +79,9 @@ def _small() -> tuple[bytes, ...]:
 
 
 _SMALL = _small()
+_ONE_BYTE = tuple(byte >> 1 ^ -(byte & 1) for byte in range(0x80))
+"""The value of each zigzag varint of one byte."""
+_new_tuple = tuple.__new__
 _ZERO, _NULL = b"\x00", b"\x01"
 
 
@@ -172,22 +175,54 @@ def read_records(buf: Buffer, at: int = 0, max_bytes: int = MAX_RECORDS_BYTES) -
 
     :raises InvalidBatch: the bytes are corrupt, or the records have more than `max_bytes` when decompressed.
     """
-    return records_after(read_header(buf, at), buf, at, max_bytes)
+    records: list[Record] = []
+    add_records(records, Record, (), read_header(buf, at), buf, at, max_bytes)
+    return records
 
 
-def records_after(header: Header, buf: Buffer, at: int, max_bytes: int = MAX_RECORDS_BYTES) -> list[Record]:
-    """Like `read_records`, for a caller that has read the batch's header."""
+def add_records(
+    records: list[Any],
+    kind: type[tuple[Any, ...]],
+    prefix: tuple[Any, ...],
+    header: Header,
+    buf: Buffer,
+    at: int,
+    max_bytes: int = MAX_RECORDS_BYTES,
+) -> None:
+    """Like `read_records`, but append each record as a tuple of the class `kind`, with `prefix` before its fields.
+
+    Most numbers have one or two bytes and are read in place, because a call costs more.
+    """
+    base_offset, base_ms, attributes, count = header.base_offset, header.base_timestamp, header.attributes, header.count
     data = bytes(buf[at + HEADER_SIZE : at + LENGTH_FROM + header.length])
-    if header.attributes & CODEC_MASK:
-        data = decompress(header.codec, data, max_bytes)
-    if header.count < 0 or header.count > len(data):
-        raise InvalidBatch(f"{header.count} records in {len(data)} bytes")
-    if header.attributes & LOG_APPEND_TIME:
-        return [
-            record._replace(timestamp=header.max_timestamp)
-            for record in _parse(data, header.count, header.base_offset, header.max_timestamp)
-        ]
-    return _parse(data, header.count, header.base_offset, header.base_timestamp)
+    if attributes & CODEC_MASK:
+        data = decompress(attributes & CODEC_MASK, data, max_bytes)
+    if not 0 <= count <= len(data):
+        raise InvalidBatch(f"{count} records in {len(data)} bytes")
+    at, is_append_time = 0, attributes & LOG_APPEND_TIME
+    try:
+        while count:
+            count -= 1
+            at = at + 2 if data[at] < 0x80 else at + 3 if data[at + 1] < 0x80 else read_varint(data, at)[1] + 1
+            if (byte := data[at]) < 0x80:
+                delta_ms, at = _ONE_BYTE[byte], at + 1
+            else:
+                delta_ms, at = read_varint(data, at)
+            if (byte := data[at]) < 0x80:
+                delta, at = _ONE_BYTE[byte], at + 1
+            else:
+                delta, at = read_varint(data, at)
+            key, at = (None, at + 1) if data[at] == NULL_LENGTH else _field(data, at)
+            value, at = _field(data, at)
+            if data[at]:
+                headers, at = _read_headers(data, at)
+            else:
+                headers, at = (), at + 1
+            timestamp = header.max_timestamp if is_append_time else base_ms + delta_ms
+            fields = base_offset + delta, timestamp, key, value, headers
+            records.append(_new_tuple(kind, prefix + fields))
+    except IndexError:
+        raise InvalidBatch("a record field longer than its batch") from None
 
 
 def timed_records(batch: Buffer) -> list[Record]:
@@ -203,43 +238,12 @@ def timed_records(batch: Buffer) -> list[Record]:
         return [Record(header.base_offset, header.newest_ms, None, None, ())]
 
 
-def _parse(data: bytes, count: int, base_offset: int, base_timestamp: int) -> list[Record]:
-    """Read the records one at a time. Most numbers have one byte and are read in place, because a call costs more."""
-    records: list[Record] = []
-    at, varints, new = 0, read_varint, tuple.__new__
-    try:
-        for _ in range(count):
-            at = at + 2 if data[at] < 0x80 else at + 3 if data[at + 1] < 0x80 else varints(data, at)[1] + 1
-            delta = data[at]
-            if delta < 0x80:
-                delta, at = delta >> 1 ^ -(delta & 1), at + 1
-            else:
-                delta, at = varints(data, at)
-            byte = data[at]
-            if byte < 0x80:
-                byte, at = byte >> 1 ^ -(byte & 1), at + 1
-            else:
-                byte, at = varints(data, at)
-            key, at = (None, at + 1) if data[at] == NULL_LENGTH else _field(data, at)
-            value, at = _field(data, at)
-            if data[at]:
-                headers, at = _read_headers(data, at)
-            else:
-                headers, at = (), at + 1
-            records.append(new(Record, (base_offset + byte, base_timestamp + delta, key, value, headers)))
-    except IndexError:
-        raise InvalidBatch("a record field longer than its batch") from None
-    if at > len(data):
-        raise InvalidBatch("a record field longer than its batch")
-    return records
-
-
 def _field(data: bytes, at: int) -> tuple[bytes | None, int]:
     """Return a key or value and the index after it.
     If the field is truncated, that index is past the end of the data."""
     size = data[at]
     if size < 0x80:
-        size, at = size >> 1 ^ -(size & 1), at + 1
+        size, at = _ONE_BYTE[size], at + 1
     elif (high := data[at + 1]) < 0x80:
         size, at = (high << 6 | size >> 1 & 0x3F) ^ -(size & 1), at + 2
     else:

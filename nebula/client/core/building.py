@@ -17,7 +17,7 @@ from nebula.client.serialization.models import has_fields, json_bytes
 from nebula.errors.client import InvalidRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
-from nebula.records.record import HeaderPair, build_batch, compress_batch, read_records, records_after
+from nebula.records.record import HeaderPair, add_records, build_batch, compress_batch, read_records
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -249,26 +249,32 @@ def build(
 
 
 def read(
-    data: memoryview, low: int, tp: TopicPartition, aborted: Sequence[bodies.FetchResponseAbortedTransactions] = ()
+    data: memoryview,
+    low: int,
+    tp: TopicPartition,
+    aborted: Sequence[bodies.FetchResponseAbortedTransactions] = (),
+    kind: type[Message] = Message,
 ) -> list[Message]:
     """The records in whole batches, from offset `low` on, without control batches and records of aborted transactions.
 
     :raises nebula.model.InvalidBatch: a batch is corrupt.
     """
     records: list[Message] = []
-    new, hidden = tuple.__new__, AbortedBatches(aborted) if aborted else None
+    hidden = AbortedBatches(aborted) if aborted else None
     for at, header in walk(data):
-        if hidden is not None and hidden.covers(data, at, header):
+        if (hidden is not None and hidden.covers(data, at, header)) or header.attributes & CONTROL:
             continue
-        if header.attributes & CONTROL or header.base_offset + header.last_offset_delta < low:
-            continue
+        found = records
+        if header.base_offset < low:
+            if header.end_offset <= low:
+                continue
+            found = []
         if header.count >= FAST_FROM and not header.codec and (reader := _compiled_reader()):
-            found = _read_compiled(reader, data[at : at + header.size], tp)
-            records += found if header.base_offset >= low else [record for record in found if record.offset >= low]
+            found += _read_compiled(reader, data[at : at + header.size], tp, kind)
         else:
-            for own in records_after(header, data, at):
-                if header.base_offset >= low or own.offset >= low:
-                    records.append(new(Message, tp + own))
+            add_records(found, kind, tp, header, data, at)
+        if found is not records:
+            records += [record for record in found if record.offset >= low]
     return records
 
 
@@ -293,9 +299,11 @@ class AbortedBatches:
         return True
 
 
-def _read_compiled(reader: Callable[..., Any], batch: memoryview, tp: TopicPartition) -> list[Message]:
+def _read_compiled(
+    reader: Callable[..., Any], batch: memoryview, tp: TopicPartition, kind: type[Message]
+) -> list[Message]:
     new, (topic, partition) = tuple.__new__, tp
     return [
-        new(Message, (topic, partition, r.offset, r.timestamp, r.key, r.value, tuple(r.headers) if r.headers else ()))
+        new(kind, (topic, partition, r.offset, r.timestamp, r.key, r.value, tuple(r.headers) if r.headers else ()))
         for r in reader(bytes(batch))
     ]

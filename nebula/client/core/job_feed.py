@@ -11,7 +11,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from itertools import groupby
+from itertools import filterfalse, groupby
 from operator import attrgetter, countOf
 from typing import TYPE_CHECKING, Any
 
@@ -68,7 +68,7 @@ ACCEPTED: bodies.ShareAcknowledgeRequestAcknowledgementBatches = {"acknowledge_t
 """The usual acknowledgement. All jobs share this object."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
 _PARTITION = attrgetter("source", "record.topic")
-_ACKNOWLEDGING, _FINISHED, _ERROR = map(attrgetter, ("acknowledging", "finished", "error"))
+_ACKNOWLEDGING, _FINISHED, _ERROR, _OFFSET = map(attrgetter, ("acknowledging", "finished", "error", "offset"))
 
 
 class JobPosition(SharePosition):
@@ -97,7 +97,9 @@ class JobPosition(SharePosition):
 
     def batches(self) -> list[bodies.ShareAcknowledgeRequestAcknowledgementBatches]:
         """Remove the acknowledgements and return them in order."""
-        outcomes, self.outcomes = self.outcomes, {}
+        only_accepts, outcomes, self.outcomes = self.only_accepts, self.outcomes, {}
+        if outcomes and only_accepts and (last := max(outcomes)) - (first := min(outcomes)) < len(outcomes):
+            return [{"first_offset": first, "last_offset": last, **ACCEPTED}]
         return _joined(outcomes)
 
 
@@ -333,9 +335,9 @@ class JobFetcher(ShareFetcher):
         since, finished = min(self._loop.now, self._sessions[leader].due_at), self._unconfirmed[each.identity]
         if finished:
             jobs = [job for job in jobs if job.offset not in finished]
-        each.locked |= {job.offset: since for job in jobs}
+        each.locked |= dict.fromkeys(map(_OFFSET, jobs), since)
         for first, end in ranges:
-            for offset in range(first, end) - each.locked.keys():
+            for offset in filterfalse(each.locked.__contains__, range(first, end)):
                 each.outcomes[offset] = ACCEPTED  # it has finished here already, or compaction has removed its record
         self.feed.deliver(each, jobs)
 
@@ -589,7 +591,8 @@ class QueueFeed(Feed):
             items = [settled.popleft() for _ in range(len(settled))]
             for item in items:
                 del fetcher.active[item.source, item.record.offset]
-            fetcher.waiting.difference_update(items)
+            if fetcher.waiting:
+                fetcher.waiting.difference_update(items)
             fetcher.settle(items)
             finished = sum(map(_FINISHED, items))
         if self._window is not None and fetcher.can_return_jobs:

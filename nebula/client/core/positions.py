@@ -11,7 +11,7 @@ from nebula.client.core.loop import HostLock
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, CorruptRecords, OffsetOutOfRange
 from nebula.model import InvalidBatch, TopicPartition
-from nebula.records.batch import BEGINNING, HEADER_SIZE, LENGTH_FROM, crc_ok, read_header
+from nebula.records.batch import HEADER_SIZE, read_header, valid_prefix
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -39,13 +39,9 @@ def measure_whole_batches(data: memoryview) -> tuple[int, int]:
 
     :raises InvalidBatch: the first batch is corrupt.
     """
-    at, last, size = 0, -1, len(data)
-    while size - at >= HEADER_SIZE:
-        if not crc_ok(data, at):
-            if read_header(data, at).size <= size and not at:
-                raise InvalidBatch("its checksum is wrong")
-            break
-        last, at = at, at + LENGTH_FROM + BEGINNING.unpack_from(data, at)[1]
+    last, at = valid_prefix(data)
+    if len(data) - at >= HEADER_SIZE and read_header(data, at).size <= len(data) and not at:
+        raise InvalidBatch("its checksum is wrong")
     return at, read_header(data, last).end_offset if at else -1
 
 
@@ -83,6 +79,7 @@ class ReadPosition:
         "tp",
         "tries",
     )  # fmt: skip
+    record_class = Message
 
     def __init__(self, tp: TopicPartition, start: Start, lock: HostLock) -> None:
         self.tp = tp
@@ -241,7 +238,7 @@ class ReadPosition:
 
     def _decode(self, chunk: Chunk) -> None:
         try:
-            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted)
+            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted, self.record_class)
         except InvalidBatch as bad:
             self._is_undecodable = True
             raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {bad}") from bad

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from nebula.client.core.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH, ApiKey, ResponseT, fetched_records
-from nebula.client.core.building import delivered
+from nebula.client.core.building import SharedMessage, delivered
 from nebula.client.core.cluster import Cluster
 from nebula.client.core.connection import Connection
 from nebula.client.core.coordinated_group import CoordinatedMembership, IdentifiedPartition
@@ -54,6 +54,8 @@ Acknowledgements = dict[IdentifiedPartition, list["bodies.ShareAcknowledgeReques
 class SharePosition(ReadPosition):
     """The records of one partition that this member has acquired."""
 
+    record_class = SharedMessage
+
     def __init__(self, tp: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
         super().__init__(tp, 0, lock)
         self.identity = identity
@@ -84,11 +86,11 @@ class SharePosition(ReadPosition):
         """Add the acquired records of a response's partition. :raises InvalidBatch: they are corrupt."""
         rows, self._earlier_end = response["acquired_records"], response.get("earlier_end", 0)
         self._uncounted = {row["offset"]: row["deliveries"] for row in response.get("uncounted") or ()}
-        self.out = [(row["first_offset"], row["last_offset"] + 1) for row in rows]
-        self._deliveries = {
-            offset: row["delivery_count"] for row, ends in zip(rows, self.out, strict=True) for offset in range(*ends)
-        }
-        self.redelivered = any(row["delivery_count"] > 1 for row in rows)
+        self.out, self._deliveries, self.redelivered = [], {}, False
+        for row in rows:
+            self.out.append(ends := (row["first_offset"], row["last_offset"] + 1))
+            self._deliveries |= dict.fromkeys(range(*ends), row["delivery_count"])
+            self.redelivered |= row["delivery_count"] > 1
         self.token, self.limit = self.token + 1, NO_LIMIT  # an iterator may still have records that were given back
         self.fetch_at = self.handed = self.done = self.taken = self.base = self.out[0][0]
         self.fetched(fetched_records(response), [])
@@ -96,11 +98,12 @@ class SharePosition(ReadPosition):
     def _decode(self, chunk: Chunk) -> None:
         super()._decode(chunk)
         counts, self._deliveries = self._deliveries, {}
-        self._records = [
-            delivered(each, counts[at], self._uncounted.get(at, 0), at < self._earlier_end)
-            for each in self._records
-            if (at := each.offset) in counts
-        ]
+        self._records = [each for each in self._records if each.offset in counts]
+        if self.redelivered or self._uncounted or self._earlier_end:
+            self._records = [
+                delivered(each, counts[at := each.offset], self._uncounted.get(at, 0), at < self._earlier_end)
+                for each in self._records
+            ]
 
     def put_aside(self, offset: Offset) -> bool:
         """Remove a record that is acknowledged individually. Return whether this member held it."""
