@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 import struct
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
@@ -67,6 +68,7 @@ MAX_GROUPS = 1 << 20
 """Groups with a higher number have no mark, so that the file stays below 32 MiB.
 Numbers are not used again: this allows a million partitions over time."""
 SLOTS_PER_BLOCK = 4096 // _SLOT.size
+_BLOCK = struct.Struct(f"{_SLOT.size}s" * SLOTS_PER_BLOCK)
 
 
 def _encode_mark(group: GroupID, generation: int, position: Position) -> bytes:
@@ -108,8 +110,9 @@ class SyncMarks:
         self._syncing = False
         self._held: dict[GroupID, tuple[int, Position]] | None = None
         """Marks that wait until their logs' new files are durable, if there are such (`held`)."""
-        self._moved: dict[GroupID, tuple[int, Position]] = {}
-        """Marks that have moved up and wait to be written: a busy log's moves with each sync round."""
+        self._moved: dict[GroupID, bytes] = {}
+        """The slots of marks that have moved up and wait to be written: a busy log's moves with each sync round.
+        They are encoded one by one, so that writing those of a thousand logs is short."""
 
     @contextmanager
     def held(self) -> Iterator[None]:
@@ -135,10 +138,10 @@ class SyncMarks:
 
     def read(self, group: GroupID) -> tuple[int, Position] | None:
         """(generation, place) in a group's slot."""
-        waiting = self._moved.get(group) if self._held is None else self._held.get(group) or self._moved.get(group)
-        if waiting is not None:
-            return waiting if waiting[0] else None
-        return read_mark(self._read, group)
+        if self._held is not None and (held := self._held.get(group)) is not None:
+            return held if held[0] else None
+        moved = self._moved.get(group)
+        return read_mark(self._read if moved is None else lambda _size, _at: moved, group)
 
     def _read(self, size: int, at: int) -> bytes:
         """Read slots. Unreadable ones count as empty."""
@@ -146,7 +149,10 @@ class SyncMarks:
 
     def move(self, group: GroupID, generation: int, position: Position) -> None:
         """Write a group's slot soon."""
-        (self._moved if self._held is None else self._held)[group] = generation, position
+        if self._held is not None:
+            self._held[group] = generation, position
+        elif 0 <= group < MAX_GROUPS:
+            self._moved[group] = _encode_mark(group, generation, position)
 
     def write(self, group: GroupID, generation: int, position: Position, *, needed: bool = False) -> None:
         """Write a group's slot. Generation 0 empties it. Unless it is `needed`, a full disk is no error."""
@@ -183,18 +189,16 @@ class SyncMarks:
 
     def write_moved(self) -> None:
         """Write the marks that have moved up since the last call, by one write for each block of the file."""
-        blocks: dict[int, list[GroupID]] = {}
         moved, self._moved = self._moved, {}
-        for group in moved:
-            if 0 <= group < MAX_GROUPS:
-                blocks.setdefault(group // SLOTS_PER_BLOCK, []).append(group)
-        for groups in blocks.values():
-            first = min(groups)
-            size = (max(groups) + 1 - first) * _SLOT.size
-            slots = bytearray(self._read(size, first * _SLOT.size).ljust(size, b"\0"))
-            for group in groups:
-                at = (group - first) * _SLOT.size
-                slots[at : at + _SLOT.size] = _encode_mark(group, *moved[group])
+        groups = sorted(moved)
+        while groups:
+            first = groups[0]
+            count = bisect_left(groups, (first // SLOTS_PER_BLOCK + 1) * SLOTS_PER_BLOCK)
+            numbers = range(first, groups[count - 1] + 1)
+            del groups[:count]
+            size = len(numbers) * _SLOT.size
+            stored = _BLOCK.unpack(self._read(size, first * _SLOT.size).ljust(_BLOCK.size, b"\0"))
+            slots = b"".join(map(moved.get, numbers, stored))
             try:
                 self._file.pwritev([slots], first * _SLOT.size)
             except OSError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import random
+from cProfile import Profile
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -198,6 +199,15 @@ class MarksTests(SynchronousTestCase):
         self.marks.of(1).move(Position(1, 1))
         self.disk.fail = lambda kind: None
         self.assertIsNone(self.marks.read(1))
+
+    def test_many_moved_marks(self):
+        """If this failed, writing the marks would call Python code for each log, and stall a large node."""
+        for group in range(1000):
+            self.marks.move(group, 1, Position(1, group))
+        with Profile(builtins=False) as profile:
+            self.marks.write_moved()
+        self.assertLess(sum(each.callcount for each in profile.getstats()), 300)
+        self.assertEqual([self.marks.read(group)[1].offset for group in range(1000)], list(range(1000)))
 
     def test_moved_marks_keep_their_neighbours(self):
         """If this failed, writing the marks of busy logs would erase those of the idle logs between them."""

@@ -47,6 +47,7 @@ from nebula.records.batch import walk
 from nebula.records.entries import Run
 from nebula.records.schedules import target_of
 from nebula.storage.disk import is_full
+from nebula.storage.layout import SegmentFiles
 from nebula.storage.segment import LastBatch
 
 ONLY_SUBMISSIONS = BatchLimits(0, 0, 0, False)
@@ -102,6 +103,8 @@ class AttachedReplica(NamedTuple):
     """The followers that the fast path sends to, by their sender numbers."""
     cuts: int
     """The number of truncations of its log when it was attached."""
+    journal_entry: tuple[GroupID, SegmentFiles, Position]
+    """The segment that the fast path's frames name, as the arguments of `NodeJournal.track`."""
 
 
 class AttachedReplicas:
@@ -349,7 +352,8 @@ class AttachedReplicas:
         )
         if self._extension.attach(self._handle, attachment):
             self.attachments += 1
-            self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts)
+            entry = replica.group, chain.files, chain.rows[-1].base
+            self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts, entry)
             self._commit_changed[replica.group] = replica
             if lead is not None:
                 self.led[replica.group] = replica
@@ -401,7 +405,7 @@ class AttachedReplicas:
             replica.take_progress = refresh
             self._stale[replica] = now
         for group in appended:
-            replica, file, _followers, _cuts = self.attached[group]
+            replica, file, _followers, _cuts, _entry = self.attached[group]
             file.used = True
             file.clean = False
             replica.appended()
@@ -437,9 +441,10 @@ class AttachedReplicas:
 
     def track_unreported(self) -> None:
         """Add the segments of stale replicas to the journal's next checkpoint: frames may have entries for them."""
-        for replica in self._stale:
-            if replica.group in self.attached:
-                replica.track_active_segment()
+        track, stale = self._drain.journal.track, self._stale
+        for attached in self.attached.values():
+            if attached.replica in stale:
+                track(*attached.journal_entry)
 
     def _refresh(self, replica: Replica) -> None:
         """Bring a stale replica up to date. Runs no callbacks, because it is called wherever the replica is used."""

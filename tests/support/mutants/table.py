@@ -379,7 +379,7 @@ PRODUCERS = (
            FastPath._prepare, "self.take_clients_back()", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("a checkpoint frees frames of the fast path whose segments it has not synced",
-           AttachedReplicas.track_unreported, "replica.track_active_segment()", "pass",
+           AttachedReplicas.track_unreported, "track(*attached.journal_entry)", "pass",
            (Test("broker.replicas.test_fast_path.FastPathTests.test_a_checkpoint_before_a_refresh"),)),
     Mutant("a leader in doubt serves fetches on the fast path",
            AttachedReplicas._report_readable, "not replica.serving or ", "",
