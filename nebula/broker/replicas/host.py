@@ -21,6 +21,7 @@ from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import MANY_GROUPS, Replicas
+from nebula.broker.replicas.steady import MANY_WATCHED
 from nebula.model import NebulaError, NodeName, Voter
 from nebula.raft import RaftSettings
 from nebula.storage import BallotJournal
@@ -117,6 +118,8 @@ class ReplicaHost:
             and not (self.presence.silent or replicas.is_changing or self.dormancy.has_work or self.doubted_leaders)
             and all(replica.raft.elector.is_calm for replica in active.values())
         ):
+            if replicas.activity.watched > MANY_WATCHED:
+                return max(TICK, self._calm_pause * MANY_WATCHED / replicas.activity.watched)
             return self._idle_pause if len(active) == 1 and not replicas.activity.watched else self._calm_pause
         return min(TICK * (1 + len(active) / MAX_GROUPS_AT_FULL_RATE), MAX_TICK_S)
 

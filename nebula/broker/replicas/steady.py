@@ -33,6 +33,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from math import ceil
 from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
@@ -67,6 +68,8 @@ traffic, the longer each waits for its check, to keep to this rate. By then the 
 carried the commit."""
 MIN_CHECKS_PER_TICK, CHECK_TICKS = 8, 16
 """Leaders whose traffic has begun together are due together. Their checks are spread over so many ticks."""
+MANY_WATCHED, USUAL_TICK_S = MIN_CHECKS_PER_TICK * CHECK_TICKS, 0.1
+"""With more leaders to check, the node ticks more often than usual, and each tick does its share."""
 MAX_CHECK_DELAY = 2.0
 """Election timeouts that a leader waits for its check at most."""
 SILENCE_BEFORE_ASKING = 0.45
@@ -75,7 +78,8 @@ more than the longest heartbeat interval of a crowded node, and early enough for
 AUDIT_S = 60.0
 """Seconds between the starts of two audits."""
 AUDITED_PER_TICK = 50
-"""Replicas audited in one tick. An idle node ticks five times a second, so it audits 15,000 replicas a minute."""
+"""Replicas audited in one tick. An idle node ticks five times a second, so it audits 15,000 replicas a minute.
+A node with many leaders to check keeps that rate with half as many per usual tick."""
 
 
 class SteadyGroups(ReplicaListener):
@@ -108,7 +112,7 @@ class SteadyGroups(ReplicaListener):
         The fitness checks take them from here."""
         self._to_audit: deque[GroupID] = deque()
         self._audit_at = clock() + AUDIT_S
-        self._lonely_at = 0.0
+        self._lonely_at = self._ticked_at = 0.0
         replicas.listen(self)
 
     def serve_peers(self, calls: PeerCalls) -> None:
@@ -121,8 +125,11 @@ class SteadyGroups(ReplicaListener):
         """Do the periodic work. Its cost depends on the groups that are awake or have traffic,
         apart from a slice of the audit."""
         now = self._clock()
-        delay = min(max(self._heartbeat, self._activity.watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
-        due = self._activity.take_watched(now - delay, max(MIN_CHECKS_PER_TICK, self._activity.watched // CHECK_TICKS))
+        watched = self._activity.watched
+        share = min(1.0, (now - self._ticked_at) / USUAL_TICK_S) if watched > MANY_WATCHED else 1.0
+        self._ticked_at = now
+        delay = min(max(self._heartbeat, watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
+        due = self._activity.take_watched(now - delay, max(MIN_CHECKS_PER_TICK, int(share * watched / CHECK_TICKS)))
         if not self._replicas.allows_steady:
             return
         for replica, queued_at in due:
@@ -130,7 +137,7 @@ class SteadyGroups(ReplicaListener):
         if now >= self._lonely_at:
             self._lonely_at = now + self._timeout / 5
             self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
-        self._audit(now)
+        self._audit(now, ceil(share * AUDITED_PER_TICK / 2) if watched > MANY_WATCHED else AUDITED_PER_TICK)
         self._send_resignations()
         self._send_announcements()
 
@@ -375,7 +382,7 @@ class SteadyGroups(ReplicaListener):
 
     # ── the audit ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _audit(self, now: float) -> None:
+    def _audit(self, now: float, limit: int) -> None:
         """Compare the next dormant replicas with the rest of their groups (rule 7)."""
         if not self._to_audit:
             if now < self._audit_at:
@@ -383,7 +390,7 @@ class SteadyGroups(ReplicaListener):
             self._audit_at = now + AUDIT_S
             self._to_audit.extend(self._replicas.groups)
         followers = []
-        for _ in range(min(AUDITED_PER_TICK, len(self._to_audit))):
+        for _ in range(min(limit, len(self._to_audit))):
             replica = self._replicas.groups.get(self._to_audit.popleft())
             if replica is None or not replica.dormant:
                 continue

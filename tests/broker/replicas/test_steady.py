@@ -3,12 +3,13 @@ The rules are those of `broker/replicas/steady.py`."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.replica_mover import ReplicaMover
-from nebula.broker.replicas import election_queue, steady
+from nebula.broker.replicas import election_queue, host, steady
 from nebula.broker.replicas.activity import RECENT_S
 from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica
@@ -359,7 +360,7 @@ class AuditTests(SteadyCase):
     def test_a_follower_that_has_moved_on(self) -> None:
         """If this failed, an idle group could have one replica fewer for ever."""
         self.third.raft.become_follower(self.leader.term + 1, self.n2.me)
-        self.patch(self.n3.dormancy.steady, "_audit", lambda _now: None)
+        self.patch(self.n3.dormancy.steady, "_audit", lambda _now, _limit: None)
         self.world.run(steady.AUDIT_S + 5)
         self.assertEqual({(each.term, each.steady) for each in self.world.of(1)}, {(self.third.term, True)})
 
@@ -388,6 +389,20 @@ class ManyGroupsTests(SynchronousTestCase):
         checked.clear()
         world.run(5)
         self.assertEqual(checked, [])
+
+    def test_many_checks_take_more_ticks(self) -> None:
+        """If this failed, a tick would take the longer, the more leaders have traffic."""
+        for name, value in {"MIN_CHECKS_PER_TICK": 1, "CHECK_TICKS": 2, "MANY_WATCHED": 2}.items():
+            self.patch(steady, name, value)
+        self.patch(host, "MANY_WATCHED", 2)
+        world, checked = led_by_n1(8), Counter[float]()
+        self.patch(SteadyGroups, "_check_followers", lambda *args: checked.update([args[-1]]))
+        for group in range(1, 9):
+            self.successResultOf(world.publish(group))
+        self.assertLess(world.nodes["n1"].pause, HEARTBEAT / 2)
+        world.run(1)
+        self.assertEqual(checked.total(), 8)
+        self.assertLessEqual(max(checked.values()), 2)
 
     def test_the_audit_is_spread(self) -> None:
         """If this failed, the audit of thousands of groups would stall the node once a minute, or wake them."""
