@@ -223,14 +223,15 @@ def makeService(options: Options) -> IService:
 
 def _watch_event_loop(node: Any, reactor: Any) -> None:
     from nebula.broker.process.blocked_loop import BlockedLoopWatch
-    from nebula.broker.process.garbage import GarbageCollection
+    from nebula.broker.process.garbage import GarbageCollection, can_collect_in_steps
 
     def disconnect_clients() -> int:
         has_peers = len(node.view.state.nodes) > 1  # otherwise the clients have nowhere else to go
         return node.server.shut_down_sockets() if has_peers else 0
 
     BlockedLoopWatch(reactor.callFromThread, disconnect_clients).setServiceParent(node)
-    GarbageCollection(lambda: len(node.replicas.groups)).setServiceParent(node)
+    if can_collect_in_steps() and hasattr(reactor, "repeat_after_work"):
+        GarbageCollection(reactor, lambda: len(node.replicas.groups)).setServiceParent(node)
 
 
 def _machine(options: Options, reactor: Any) -> IService:

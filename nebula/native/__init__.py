@@ -1,6 +1,6 @@
 """The C extension, and its fallback in Python.
 
-- `src`: the C source. It has functions that check batches and fill Arrow columns, and the fast path;
+- `src`: the C source. It has functions that check batches, fill Arrow columns and untrack tuples, and the fast path;
   `src/fast_path.h` introduces that.
 - `reference`: the functions on batches in Python, for machines where nothing could be compiled.
   Their docstrings hold for both. The reference of the fast path is the node without it.

@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable
 
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.repeated import Repeated
+from nebula.broker.process.turns import should_postpone
 from nebula.broker.services.service import NodeService
 
-TURN_S, PAUSE_S = 0.001, 0.002
+TURN_S, PAUSE_S = 0.0005, 0.002
 """Seconds after which the remaining services wait for a later reactor turn, and the pause until then."""
 
 
@@ -38,9 +39,15 @@ class HousekeepingService(NodeService):
         self._pause, began = None, self._clock.seconds()
         while self._due:
             if self._clock.seconds() - began > TURN_S:
-                self._pause = self._clock.callLater(PAUSE_S, self._tick_some)
+                self._pause = self._clock.callLater(PAUSE_S, self._resume, self._clock.seconds() + PAUSE_S)
                 return
             self._due.popleft().tick()
+
+    def _resume(self, due: float) -> None:
+        if should_postpone(self._clock, due):
+            self._pause = self._clock.callLater(0, self._resume, due)
+        else:
+            self._tick_some()
 
     def _stop_timers(self) -> None:
         self._timer.stop()

@@ -4,7 +4,9 @@ Linux only; `process/reactor.py` installs it."""
 from __future__ import annotations
 
 import errno
+import math
 import sys
+from collections.abc import Callable
 from select import EPOLLIN
 from typing import Protocol
 
@@ -14,7 +16,7 @@ from twisted.python import log
 from twisted.python.failure import Failure
 
 from nebula import native
-from nebula.broker.process.turns import TurnEndHooks
+from nebula.broker.process.turns import BUSY_TURN_S, TurnEndHooks
 
 MAX_WAIT_S = 3600.0
 EVENTS = 256
@@ -26,6 +28,8 @@ class WorkingWait(Protocol):
     """A replacement for epoll's poll that does work while it waits: a node's `FastPath`."""
 
     stopped: bool
+    woke_at: float
+    """When the latest wait returned to Python, on the monotonic clock."""
 
     def prepare(self) -> None: ...
     def wait(self, epoll_fd: int, seconds: float) -> list[tuple[int, int]]: ...
@@ -37,6 +41,9 @@ class TurnReactor(TurnEndHooks, EPollReactor):
 
     def __init__(self) -> None:
         self.fast_path: WorkingWait | None = None
+        self._woke_at = self.seconds()
+        self._worked_s, self._work_interval_s = 0.0, math.inf
+        self._after_work: Callable[[], None] = lambda: None
         super().__init__()  # type: ignore[no-untyped-call]
 
     @property
@@ -48,9 +55,25 @@ class TurnReactor(TurnEndHooks, EPollReactor):
     def wait_in(self, fast_path: WorkingWait) -> None:
         self.fast_path = fast_path
 
+    def turn_seconds(self) -> float:
+        """Return the time since the latest wait."""
+        return self.seconds() - (max(self._woke_at, self.fast_path.woke_at) if self.fast_path else self._woke_at)
+
+    def repeat_after_work(self, seconds: float, call: Callable[[], None]) -> None:
+        """Make `call` whenever the turns have taken `seconds` together. Unlike a timer, this wakes no idle node."""
+        self._work_interval_s, self._after_work = seconds, call
+
+    def _count_work(self) -> None:
+        turn_s = self.turn_seconds()
+        self._worked_s += turn_s
+        if self._worked_s >= self._work_interval_s * (2 if turn_s > BUSY_TURN_S else 1):  # a short turn is preferred
+            self._worked_s = 0.0
+            self._after_work()
+
     def doPoll(self, timeout: float | None) -> None:
         """Run one iteration. Plain reads skip Twisted's log context and dispatch,
         which cost more than the reads themselves."""
+        self._count_work()
         selectables = self._selectables
         for fd, event in self._poll(timeout):
             selectable = selectables.get(fd)
@@ -80,6 +103,8 @@ class TurnReactor(TurnEndHooks, EPollReactor):
             if error.errno != errno.EINTR:
                 raise
             return []
+        finally:
+            self._woke_at = self.seconds()
 
     def _read(self, selectable: IReadDescriptor) -> None:
         """doRead, as Twisted does it: an exception is logged and disconnects."""

@@ -21,7 +21,7 @@ OLD_GLIBC_MMAP_MAX = 32 << 20
 GC_THRESHOLDS = (10_000, 0, 500)
 """The hot path makes no cycles. While partitions are made or opened, a collection looks through 20,000 new objects at
 most, which takes some 10 ms. All objects of 20,000 partitions would take a second, and are nearly never looked through:
-see `weaken_owner_references`."""
+see `weaken_owner_references`. Where `garbage.py` collects in steps, only a burst within one turn reaches these."""
 
 SWITCH_S = 0.0001
 """The interpreter's switch interval: how long a CPU-bound thread holds the GIL. A produce request needs it several

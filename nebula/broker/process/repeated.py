@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from nebula.broker.process.clock import Clock, Timer
+from nebula.broker.process.turns import should_postpone
 
 
 class Repeated:
@@ -38,6 +39,9 @@ class Repeated:
         self._timer = self._clock.callLater(pause, self._run)
 
     def _run(self) -> None:
+        if should_postpone(self._clock, self._due):
+            self._timer = self._clock.callLater(0, self._run)
+            return
         now = self._clock.seconds()
         late = max(0.0, now - self._due)
         self._wait(now)  # first: whatever comes of the call, there is a next one

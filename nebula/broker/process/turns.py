@@ -6,6 +6,9 @@ write, one sync round and one burst of responses.
 Long responses share one queue (`Turns`), and one of them gets a slice per iteration. If each got a slice in every
 iteration, a hundred reconnecting clients would block the reactor for a hundred slices. The node's own jobs run one at a
 time, and need only `pause`.
+
+Slices and periodic tasks that are due together would add up, so each waits briefly for a turn of its own
+(`should_postpone`).
 """
 
 from __future__ import annotations
@@ -19,13 +22,15 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python import log
 
-from nebula.broker.process.clock import Clock
+from nebula.broker.process.clock import Clock, pause
 
 T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 REQUESTS_PER_TURN = 64
 """Waiting requests completed per reactor turn, at about 0.25 ms each. One record may wake thousands."""
+BUSY_TURN_S, MAX_POSTPONED_S = 0.0005, 0.004
+"""The length from which a turn takes no work that can wait, and how long such work waits at most."""
 
 
 class TurnEndHooks:
@@ -75,6 +80,25 @@ def turn_end(reactor: Clock) -> Deferred[None]:
     return done
 
 
+def turn_seconds(clock: Clock) -> float:
+    """Return the length of the current turn so far; 0 if the reactor does not measure it, as in simulations."""
+    measure = getattr(clock, "turn_seconds", None)
+    return measure() if measure is not None else 0.0
+
+
+def should_postpone(clock: Clock, due: float) -> bool:
+    """Return whether work that was `due` at that time should wait for the next turn."""
+    return turn_seconds(clock) > BUSY_TURN_S and clock.seconds() - due < MAX_POSTPONED_S
+
+
+async def pause_for_own_turn(clock: Clock, seconds: float = 0.0) -> None:
+    """Like `pause`, but end in a turn that has done little so far, if one comes soon."""
+    due = clock.seconds() + seconds
+    await pause(clock, seconds)
+    while should_postpone(clock, due):
+        await pause(clock)
+
+
 class Once:
     """A deferred call that runs once, however often it is requested until then.
     `later` schedules it, as `Turns.soon` does."""
@@ -117,7 +141,8 @@ class Turns:
         self.clock = clock
         self._soon: deque[Callable[[], None]] = deque()
         self._line: deque[Deferred[None]] = deque()
-        self._next_turn = Once(lambda call: clock.callLater(0, call), self._go)
+        self._due: float | None = None
+        """Since when the first in line has been waiting for a turn."""
 
     def next(self) -> Deferred[None]:
         """Fires in a later turn of the reactor, when all that asked before have had theirs."""
@@ -142,7 +167,16 @@ class Turns:
             except Exception:
                 self.log.failure("responding to a waiting request failed")
 
+    def _next_turn(self) -> None:
+        if self._due is None:
+            self._due = self.clock.seconds()
+            self.clock.callLater(0, self._go)
+
     def _go(self) -> None:
+        if self._due is not None and should_postpone(self.clock, self._due):
+            self.clock.callLater(0, self._go)
+            return
+        self._due = None
         self._line.popleft().callback(None)
         if self._line:
             self._next_turn()
@@ -179,3 +213,34 @@ class Pace:
             yield item
             if self.spend(units):
                 await self.rest()
+
+
+class TimedPace(Pace):
+    """Paces work that recurs in steady state, and so sets the tail latency. Its slices also end by the clock,
+    because a unit takes several microseconds with cold CPU caches.
+
+    An overloaded node has few turns. The slices there grow to those of `Pace`, so that the work ends no later.
+    """
+
+    SLICE_S, OVERLOADED_TURN_S = 0.001, 0.01
+    MIN_UNITS = 300
+    """Work that is never interrupted, so that small requests take one turn."""
+    SHARE_OF_WAIT = 0.25
+    """A slice may also take this share of the time that it has waited for its turn."""
+
+    def __init__(self, turns: Turns) -> None:
+        super().__init__(turns)
+        self._max_turn_s = self.SLICE_S
+
+    def spend(self, units: int) -> bool:
+        self._left -= units
+        return self._left <= 0 or (
+            self.SLICE - self._left >= self.MIN_UNITS
+            and self._max_turn_s < turn_seconds(self._turns.clock) < self.OVERLOADED_TURN_S
+        )
+
+    async def rest(self) -> None:
+        clock = self._turns.clock
+        began = clock.seconds()
+        await super().rest()
+        self._max_turn_s = turn_seconds(clock) + max(self.SLICE_S, self.SHARE_OF_WAIT * (clock.seconds() - began))

@@ -153,6 +153,7 @@ class FastPath:
         """No fetch that waits in the fast path expires before this time."""
         self.keeps_deferred = False
         """Whether the next wait has a frame to write, even if nothing arrives."""
+        self.woke_at = 0.0
         self.stopped = False
         drain.fast_path = self
 
@@ -378,10 +379,11 @@ class FastPath:
 
     def _take_report(self, report: WaitReport, lease: JournalLease | None) -> None:
         """Record what has happened (invariant 1). Only then do what the fast path has left to Python."""
+        self.woke_at = self._seconds()
         self.next_deadline = report.next_deadline
         if self.budget is not None:
             self.budget.update_fast_path(report.uncommitted, report.committed_bytes)
-        self.partitions.mark_stale(report.changed, report.appended, self._seconds())
+        self.partitions.mark_stale(report.changed, report.appended, self.woke_at)
         if lease is not None:
             self._drain.journal.appended(lease, report.journal_bytes, report.journal_frames, report.journal_table)
         for sender, at in report.heard:

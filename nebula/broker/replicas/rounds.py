@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
-from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.clock import Clock
+from nebula.broker.process.turns import pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
 from nebula.model import GroupID
 
@@ -28,7 +29,7 @@ async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 
     for replica in list(replicas):
         if left <= 0 and not replica.stopped:
             left = SLICE_US
-            await pause(clock, PAUSE_S)
+            await pause_for_own_turn(clock, PAUSE_S)
         if not replica.stopped:
             left -= visit_cost_us(replica, own_us)
             yield replica

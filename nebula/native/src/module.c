@@ -4,6 +4,7 @@
 #include "fast_path.h"
 #include "murmur2.h"
 #include "producers.h"
+#include "tuples.h"
 
 #define METHOD(name) {#name, (PyCFunction)(void *)py_##name, METH_FASTCALL, NULL}
 
@@ -30,6 +31,7 @@ static PyMethodDef methods[] = {
     METHOD(simulate),
     METHOD(murmur2),
     METHOD(verify),
+    METHOD(untrack_tuples),
     METHOD(deferred_entries),
     METHOD(deferred_framed),
     METHOD(deferred_synced),

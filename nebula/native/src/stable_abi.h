@@ -8,10 +8,11 @@
 
 #ifndef CHECK_STABLE_ABI
 typedef ssize_t Py_ssize_t;
+typedef struct PyTypeObject PyTypeObject;
 
 typedef struct {
     Py_ssize_t ob_refcnt;
-    void *ob_type;
+    PyTypeObject *ob_type;
 } PyObject;
 
 typedef struct {
@@ -66,6 +67,8 @@ typedef struct PyThreadState PyThreadState;
 #define METH_FASTCALL 0x80
 #define Py_mod_exec 2
 #define PyBUF_SIMPLE 0
+#define Py_TPFLAGS_HAVE_GC (1UL << 14)
+#define Py_TPFLAGS_TUPLE_SUBCLASS (1UL << 26)
 #define PyModuleDef_HEAD_INIT {{1, NULL}, NULL, 0, NULL}
 #define PyMODINIT_FUNC __attribute__((visibility("default"))) PyObject *
 #define Py_None (&_Py_NoneStruct)
@@ -73,7 +76,8 @@ typedef struct PyThreadState PyThreadState;
 
 #define WORDS(count) ((count) * sizeof(void *))
 _Static_assert(METH_FASTCALL == 0x80 && Py_mod_exec == 2 && PyBUF_SIMPLE == 0, "constants");
-_Static_assert(sizeof(PyObject) == WORDS(2), "PyObject");
+_Static_assert(Py_TPFLAGS_HAVE_GC == 1UL << 14 && Py_TPFLAGS_TUPLE_SUBCLASS == 1UL << 26, "type flags");
+_Static_assert(offsetof(PyObject, ob_type) == WORDS(1) && sizeof(PyObject) == WORDS(2), "PyObject");
 _Static_assert(offsetof(Py_buffer, buf) == 0 && offsetof(Py_buffer, len) == WORDS(2), "Py_buffer");
 _Static_assert(sizeof(Py_buffer) == WORDS(9) + 2 * sizeof(int), "Py_buffer");
 _Static_assert(offsetof(PyMethodDef, ml_meth) == WORDS(1) && offsetof(PyMethodDef, ml_flags) == WORDS(2),
@@ -99,6 +103,11 @@ extern int PyModule_AddIntConstant(PyObject *, const char *, long);
 extern int PyObject_GetBuffer(PyObject *, Py_buffer *, int);
 extern void PyBuffer_Release(Py_buffer *);
 extern int PyObject_IsTrue(PyObject *);
+extern PyObject *PyObject_GetAttr(PyObject *, PyObject *);
+extern int PyObject_GC_IsTracked(PyObject *);
+extern void PyObject_GC_UnTrack(void *);
+extern unsigned long PyType_GetFlags(PyTypeObject *);
+extern PyObject *PyUnicode_InternFromString(const char *);
 extern PyObject *PyObject_CallFunction(PyObject *, const char *, ...);
 extern PyObject *PyObject_CallMethod(PyObject *, const char *, const char *, ...);
 extern PyObject *PyIter_Next(PyObject *);

@@ -70,6 +70,18 @@ class TurnReactorTests(SynchronousTestCase):
         before, told = time.monotonic(), self.reactor.seconds()
         self.assertTrue(before <= told <= time.monotonic())
 
+    def test_a_call_after_work(self) -> None:
+        """If this failed, young objects would pile up, or their collection would prolong turns that are long."""
+        now = self.reactor.seconds()
+        self.patch(self.reactor, "seconds", lambda: now)
+        self.reactor.doPoll(0)
+        self.reactor.repeat_after_work(10, lambda: self.order.append("c"))
+        for turn_s in (0, 6, 0, 6, 0, 0, 12, 12):
+            now += turn_s
+            self.order.append("w" if turn_s else "-")
+            self.reactor.doPoll(0)
+        self.assertEqual("".join(self.order), "-w-w-c-wwc")
+
     def pipe(self, act: Any) -> Pipe:
         """A pipe with a byte to read."""
         pipe = Pipe(act)

@@ -8,7 +8,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.process.turns import Once, Pace, Turns, WaitList
+from nebula.broker.process.repeated import Repeated
+from nebula.broker.process.turns import MAX_POSTPONED_S, Once, Pace, TimedPace, Turns, WaitList, pause_for_own_turn
 
 TIER = "quick"
 
@@ -48,3 +49,74 @@ class TurnTests(SynchronousTestCase):
             Deferred.fromCoroutine(work(items))
         turns.clock.advance(0)
         self.assertEqual("".join(seen), "abABcdCe")
+
+
+class TurnClock(Clock):
+    """A clock whose turns take as long as the test says. A call that is scheduled in a turn runs in a later one."""
+
+    began = 0.0
+
+    def turn_seconds(self):
+        return self.seconds() - self.began
+
+    def work(self, seconds):
+        self.rightNow += seconds
+
+    def turn(self, busy_s=0.0):
+        self.began = self.seconds()
+        self.work(busy_s)
+        for call in [call for call in self.calls if call.getTime() <= self.seconds()]:
+            self.calls.remove(call)
+            call.called = 1
+            call.func(*call.args)
+
+
+class ShortTurnTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock, self.done = TurnClock(), 0
+
+    def work(self, seconds):
+        self.done += 1
+        self.clock.work(seconds)
+
+    def done_in_turn(self, busy_s):
+        self.done = 0
+        self.clock.turn(busy_s)
+        return self.done
+
+    def start_tasks(self):
+        def task(_argument):
+            self.work(0.001)
+
+        Turns(self.clock).next().addCallback(task)
+        Repeated(self.clock, task, [60, 0].pop).start()
+        Deferred.fromCoroutine(pause_for_own_turn(self.clock)).addCallback(task)
+
+    def test_tasks_that_are_due_together(self):
+        """If this failed, short tasks would add up to a long turn."""
+        self.start_tasks()
+        self.assertEqual(list(map(self.done_in_turn, [0.001, 0, 0, 0])), [0, 1, 1, 1])
+
+    def test_long_turns_postpone_nothing(self):
+        """If this failed, an overloaded node would send no heartbeats."""
+        self.start_tasks()
+        self.assertEqual(self.done_in_turn(MAX_POSTPONED_S), 3)
+
+    def start_paced(self, count):
+        async def run():
+            async for _ in TimedPace(Turns(self.clock)).through(range(count), 100):
+                self.work(0.0003)
+
+        return Deferred.fromCoroutine(run())
+
+    def test_slices_end_by_the_clock_unless_turns_are_few(self):
+        """If this failed, cold caches would triple a slice, or the reports of an overloaded node would expire."""
+        self.start_paced(100)
+        self.assertEqual([self.done, *map(self.done_in_turn, [0, 0.02, 0])], [4, 4, Pace.SLICE // 100, 4])
+        self.clock.work(0.01)
+        self.assertEqual(self.done_in_turn(0), 9)
+
+    def test_little_work_takes_one_turn(self):
+        """If this failed, small offset commits would queue behind scrapes and reports."""
+        self.clock.work(0.002)
+        self.successResultOf(self.start_paced(2))
