@@ -151,7 +151,8 @@ class CoordinatorTests(SynchronousTestCase):
 
             def begin_and_look() -> None:
                 group.heartbeat(ShareHeartbeat("m", 0, topics=frozenset(host.topics)), host.time, [].append)
-                self.assertEqual(reports._figures(group, reports._partition_lags(group))["lag"], len(parts))
+                lags = reports._partition_lags(group)
+                self.assertEqual(reports._figures(group, lags, lags)["lag"], len(parts))
 
             return begin_and_look
 

@@ -25,9 +25,9 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import LagQuestion, LagResult, measure_lags
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
-from nebula.broker.process.clock import DatedClock, pause, with_timeout
+from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.turns import Pace, Turns, WaitList
+from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.group_configs import in_effect, share_settings
@@ -170,7 +170,7 @@ class LagWatch:
         :param assigned: the partitions that a consumer group's members read.
             One without a commit gets a row with NO_COMMIT.
         """
-        pace, keys = Pace(Turns(self._clock)), self._shared([group])
+        pace, keys = TimedPace(Turns(self._clock)), self._shared([group])
         offsets = dict.fromkeys(assigned, NO_COMMIT)
         async for partition, commit in pace.through(list(group.offsets.items()), 2):
             if commit.offset >= 0 and self._cluster.is_current_topic(partition[0], commit):
@@ -186,7 +186,7 @@ class LagWatch:
 
     async def _round(self) -> None:
         keys = self._shared([group for shard in self._coordinators.shards() for group in shard.groups.values()])
-        pace = Pace(Turns(self._clock))
+        pace = TimedPace(Turns(self._clock))
         rows = await self._measure(await self._by_leader(await self._starts(keys), pace), pace)
         rows = await self._with_states(rows, keys, pace)
         self._rows = await self._with_stalls(rows, pace)
@@ -253,6 +253,8 @@ class LagWatch:
         self, rows: Sequence[PartitionLag], keys: Mapping[tuple[str, str, int], ShareKey], pace: Pace
     ) -> list[PartitionLag]:
         """Add to share groups' rows their settled and delayed records after the log start, which is known only now."""
+        if not keys:
+            return list(rows)
         shared = [row for row in rows if row[:3] in keys]
         asked = [(keys[row[:3]], row.start) for row in shared]
         states = await self._states.describe(asked, 0.0, self._cluster.finalized(SHARE_SPANS)) if shared else []
@@ -344,7 +346,7 @@ class LagWatch:
         slice_began = began
         while (first := len(responses)) < len(asks):
             if self._clock.seconds() - slice_began > SLICE_S:
-                await pause(self._clock)
+                await pause_for_own_turn(self._clock)
                 slice_began = self._clock.seconds()
             is_late = slice_began - began > MAX_SLICED_S
             responses += self.here(asks[first : None if is_late else first + PAIRS_PER_STEP])

@@ -11,7 +11,6 @@ from typing import Any
 from prometheus_client import CONTENT_TYPE_LATEST
 from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
-from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -38,6 +37,7 @@ from nebula.broker.kafka.request_memory import RequestMemory
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.types import NodeSource
 from nebula.broker.process.memory import MemoryLimits
+from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.services.service import NodeService
 from nebula.model import NebulaError
 
@@ -326,7 +326,7 @@ class HttpServer(NodeService):
     async def _metrics(self) -> PageResource:
         """The text is made on another thread: with five thousand partitions that takes a fifth of a second."""
         taken = MetricsSnapshot(self._metrics_by)
-        await taken.take(self._source, lambda: deferLater(self.connections.reactor, 0))
+        await taken.take(self._source, TimedPace(Turns(self.connections.reactor)))
         return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
 
     def _health(self) -> PageResource:

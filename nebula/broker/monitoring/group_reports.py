@@ -6,6 +6,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
+from operator import itemgetter
 from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
@@ -31,6 +32,7 @@ MAX_LAG_AGE_S = 2 * ROUND_S
 """The age at which a measured lag is no longer reported."""
 GROUP_COST_US, PARTITION_COST_US = 20, 3
 """The cost of one group's row, and of each of its partitions."""
+LAGS_PER_STEP = 100
 OffsetByPartition = Mapping[tuple[str, int], int]
 
 
@@ -55,13 +57,13 @@ class GroupReports:
         measured = self._rows
         for shard in self._coordinators.shards():
             for name, group in list(shard.groups.items()):
-                partition_lags, known = self._partition_lags(group), self._idle.get(name)
+                partition_lags, known = await self._paced_lags(group, pace), self._idle.get(name)
                 inputs = group.state, group.generation, len(group.offsets), partition_lags
                 if not group.members and known is not None and known[0] == inputs:
                     found[name], cost_us = known[1], PARTITION_COST_US
                 else:
                     found[name] = {
-                        **self._figures(group, partition_lags),
+                        **self._figures(group, partition_lags, partition_lags),
                         "members": len(group.members),
                         "partitions": len(partition_lags),
                     }
@@ -92,37 +94,44 @@ class GroupReports:
 
     def _partition_lags(self, group: AnyGroup) -> list[PartitionLag]:
         """The group's lag by partition in the latest round, allowing for offsets committed since then."""
-        if isinstance(group, ShareGroup):
-            partitions = group.partitions
-            return [each for each in self._by_group.get(group.name, ()) if (each.topic, each.partition) in partitions]
+        return _updated_lags(group, self._by_group.get(group.name, []))
+
+    async def _paced_lags(self, group: AnyGroup, pace: Pace) -> list[PartitionLag]:
+        """Like `_partition_lags`. A large consumer group takes several turns, and the caller continues in a new one."""
+        measured = self._by_group.get(group.name, [])
+        if len(measured) <= LAGS_PER_STEP or isinstance(group, ShareGroup):
+            return _updated_lags(group, measured)
         found = []
-        for each in self._by_group.get(group.name, ()):
-            committed = group.offsets.get((each.topic, each.partition))
-            if committed is not None:  # otherwise the offset was deleted
-                found.append(each if committed.offset == each.committed else _with_commit(each, committed.offset))
+        async for first in pace.through(range(0, len(measured), LAGS_PER_STEP), PARTITION_COST_US * LAGS_PER_STEP):
+            found += _updated_lags(group, measured[first : first + LAGS_PER_STEP])
+        await pace.rest()
         return found
 
-    def _figures(self, group: AnyGroup, partition_lags: list[PartitionLag]) -> GroupFigures:
-        """The figures for the given lags. Problems come from the latest round, which alone knows the stalls."""
+    def _figures(
+        self, group: AnyGroup, partition_lags: list[PartitionLag], measured: list[PartitionLag]
+    ) -> GroupFigures:
+        """The figures for the given lags. Problems come from those `measured` in the latest round, which has stalls."""
         partition_counts = Counter(
-            topic for topic, _ in (group.partitions if isinstance(group, ShareGroup) else group.offsets)
+            map(itemgetter(0), group.partitions if isinstance(group, ShareGroup) else group.offsets)
         )
         by_topic: dict[str, list[PartitionLag]] = {
             topic: [] for topic in sorted({*partition_counts, *(group.subscribed() or ())})
         }
         for each in partition_lags:
-            by_topic[each.topic].append(each)
+            if each.topic in by_topic:  # otherwise its offsets were deleted meanwhile
+                by_topic[each.topic].append(each)
+        totals = {topic: _total_lag(of_topic) for topic, of_topic in by_topic.items()}
         # A sum is unknown if a leader has not reported its partition's end offset.
         lags = {
-            topic: _total_lag(of_topic) if len(of_topic) >= partition_counts[topic] else None
+            topic: totals[topic] if len(of_topic) >= partition_counts[topic] else None
             for topic, of_topic in by_topic.items()
         }
         lag, seconds = (
-            _total_lag(partition_lags)
-            if partition_lags and len(partition_lags) >= partition_counts.total()
+            (sum(total[0] for total in totals.values()), max(total[1] for total in totals.values()))
+            if any(by_topic.values()) and len(partition_lags) >= partition_counts.total()
             else (None, None)
         )
-        history, measured = self._history.get(group.name, ()), self._partition_lags(group)
+        history = self._history.get(group.name, ())
         return {
             "group": group.name,
             "state": group.state,
@@ -214,7 +223,7 @@ class GroupReports:
         owners, member_lags = ({}, {}) if isinstance(group, ShareGroup) else (_owners(assignments), lags)
         description = self._coordinators.portrait(group.name) or {}
         return {
-            **self._figures(group, partition_lags),
+            **self._figures(group, partition_lags, self._partition_lags(group)),
             "members": [_member(row, assignments[row["member"]], member_lags) for row in description["members"]],
             "partitions": [
                 _partition(each, committed.get(each), lags.get(each), owners.get(each), ends.get(each))
@@ -226,6 +235,19 @@ class GroupReports:
             "history": series(self._history.get(group.name, ())),
             "current": False,
         }
+
+
+def _updated_lags(group: AnyGroup, measured: list[PartitionLag]) -> list[PartitionLag]:
+    """The measured lags, allowing for offsets that were committed or deleted since."""
+    if isinstance(group, ShareGroup):
+        partitions = group.partitions
+        return [each for each in measured if (each.topic, each.partition) in partitions]
+    found = []
+    for each in measured:
+        committed = group.offsets.get((each.topic, each.partition))
+        if committed is not None:
+            found.append(each if committed.offset == each.committed else _with_commit(each, committed.offset))
+    return found
 
 
 def _owners(assignments: Mapping[str, Mapping[str, list[int]]]) -> dict[tuple[str, int], str]:

@@ -6,7 +6,7 @@ and a sample that is not in it is an error. The renderer adds `_total` to the na
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from operator import add
 from typing import NamedTuple
 
@@ -15,9 +15,10 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.registry import Collector
 
 from nebula.broker.monitoring.types import Labels, NodeSource
+from nebula.broker.process.turns import Pace
 
-SLICE = 100
-"""Samples collected per reactor turn: those of fifteen replicas, which take two milliseconds if all have traffic."""
+SAMPLE_COST_US = 20
+"""The cost of one sample, if its replica has traffic."""
 
 
 class MetricInfo(NamedTuple):
@@ -312,15 +313,15 @@ class MetricsSnapshot:
         self.values: list[tuple[str, Labels, float]] = []
         self.histograms: list[tuple[str, Labels, list[tuple[str, int]], float]] = []
 
-    async def take(self, source: NodeSource, rest: Callable[[], Awaitable[object]]) -> None:
-        """Collect the samples, yielding to the reactor after each SLICE."""
-        for number, (name, labels, value) in enumerate(source.samples(), 1):
+    async def take(self, source: NodeSource, pace: Pace) -> None:
+        """Collect the samples in slices."""
+        for name, labels, value in source.samples():
             if isinstance(value, int | float):
                 self.values.append((name, labels, value))
             else:
                 self.histograms.append((name, labels, value.cumulative(), value.total_s))
-            if not number % SLICE:
-                await rest()
+            if pace.spend(SAMPLE_COST_US):
+                await pace.rest()
 
 
 class NodeCollector(Collector):
@@ -330,21 +331,29 @@ class NodeCollector(Collector):
         self._snapshot = snapshot
 
     def collect(self) -> Iterator[Metric]:
-        """All families, also those without samples: a graph should show zero, not nothing."""
-        scalars: dict[str, CounterMetricFamily | GaugeMetricFamily] = {}
+        """All families, also those without samples: a graph should show zero, not nothing.
+
+        Each is built when the previous one has become text, so that garbage collections find few samples.
+        """
+        scalars: dict[str, list[tuple[str, Labels, float]]] = {}
         histograms: dict[str, HistogramMetricFamily] = {}
         for name, about in METRICS.items():
             if about.kind == "histogram":
                 histograms[name] = HistogramMetricFamily(name, about.help, labels=about.labels)
             else:
-                kind = CounterMetricFamily if about.kind == "counter" else GaugeMetricFamily
-                scalars[name] = kind(name, about.help, labels=about.labels)
+                scalars[name] = []
         values = self._snapshot.values
-        for name, labels, value in by_topic(values) if self._snapshot.by == "topic" else values:
-            scalars[name].add_metric(labels, value)
+        for sample in by_topic(values) if self._snapshot.by == "topic" else values:
+            scalars[sample[0]].append(sample)
+        for name, samples in scalars.items():
+            about = METRICS[name]
+            kind = CounterMetricFamily if about.kind == "counter" else GaugeMetricFamily
+            family = kind(name, about.help, labels=about.labels)
+            for _name, labels, value in samples:
+                family.add_metric(labels, value)
+            yield family
         for name, labels, buckets, total_s in self._snapshot.histograms:
             histograms[name].add_metric(labels, buckets, total_s)
-        yield from scalars.values()
         yield from histograms.values()
 
 

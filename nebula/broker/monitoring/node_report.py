@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Generic, TypeVar
 
 from nebula.broker.monitoring.event_log import EventLog
 from nebula.broker.monitoring.report_types import GroupReport, NodeFacts, NodeGauges, NodeReport, ReplicaRow
 from nebula.broker.monitoring.traffic_history import TrafficHistory
+from nebula.broker.monitoring.types import Event
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import Pace, Turns, WaitList
+from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import visit_cost_us
@@ -26,10 +27,13 @@ REPORT_CACHE_S = 0.5
 MULTIPART_CACHE_S = 2.0
 """Seconds for which a scan is reused during a long report. With a scan for each part, a busy node would never finish.
 """
-FIRST_PART_ROWS = 1000
-"""The rows in the first part for a new requester, whose user is waiting."""
-LATER_PART_ROWS = 200
-"""The rows in each later part. The requester needs about two milliseconds for them."""
+PART_ROWS = 100
+"""The replicas, groups and events in one part of a report. The requester needs about a millisecond for each kind.
+The last part has all remaining events, because a node that emits many would otherwise never finish."""
+LATE_S, LATE_PART_ROWS = 1.5, 1000
+"""Seconds from the beginning of a scan after which parts are larger, so that a slow node's report does not expire."""
+SPARE_TOMBSTONES = 1000
+"""The number by which deleted rows may outnumber the others."""
 ROW_COST_US = 40
 """The cost of building one replica's row."""
 DORMANT_REFRESH_SCANS = 32
@@ -87,7 +91,7 @@ class NodeReporter:
         self._dormant: dict[GroupID, tuple[int, Term, Offset, Offset, int]] = {}
         """The fingerprint of each replica that was dormant in the latest scan."""
         self._scanned_gauges: NodeGauges
-        self._scanned_at = float("-inf")
+        self._scan_began_at = self._scanned_at = float("-inf")
         self._scan_number = 0
         """The number of the latest scan of all replicas."""
         self._waiting = WaitList[None]()
@@ -95,15 +99,16 @@ class NodeReporter:
     async def report(self, session_id: str, replicas: int, groups: int, event: int, traffic_step: int) -> NodeReport:
         """The changes since these serial numbers of a session."""
         unsent = self._replica_rows.serial - replicas + self._group_rows.serial - groups
-        limit = min(FIRST_PART_ROWS, LATER_PART_ROWS) if session_id == self.session_id else FIRST_PART_ROWS
-        in_progress = session_id == self.session_id and unsent > limit
+        in_progress = session_id == self.session_id and unsent > PART_ROWS
         if self._reactor.seconds() - self._scanned_at >= (MULTIPART_CACHE_S if in_progress else REPORT_CACHE_S):
             await self._shared_scan()
         if session_id != self.session_id:
             replicas = groups = 0
-        recent = self._events.recent
-        event = event if recent and event <= recent[-1]["id"] else 0  # otherwise it is from an earlier process
-        replica_part, group_part = self._replica_rows.since(replicas, limit), self._group_rows.since(groups, limit)
+        limit = LATE_PART_ROWS if self._reactor.seconds() - self._scan_began_at > LATE_S else PART_ROWS
+        events = self._events_after(event)
+        replica_part = self._replica_rows.since(replicas, limit)
+        group_part = self._group_rows.since(groups, limit)
+        has_more_rows = replica_part[0] < self._replica_rows.serial or group_part[0] < self._group_rows.serial
         return {
             "life": self.session_id,
             "about": None if session_id == self.session_id else self._facts,
@@ -111,11 +116,16 @@ class NodeReporter:
             "look": self._scan_number,
             "age": round(self._reactor.seconds() - self._scanned_at, 3),
             "replicas": replica_part,
-            "more": replica_part[0] < self._replica_rows.serial or group_part[0] < self._group_rows.serial,
+            "more": has_more_rows,
             "groups": group_part,
             "beats": self._traffic.since(traffic_step),
-            "events": [each for each in recent if each["id"] > event][-MAX_EVENTS:],
+            "events": events[:limit] if has_more_rows else events,
         }
+
+    def _events_after(self, event: int) -> list[Event]:
+        recent = self._events.recent
+        event = event if recent and event <= recent[-1]["id"] else 0  # otherwise it is from an earlier process
+        return list(takewhile(lambda each: each["id"] > event, islice(reversed(recent), MAX_EVENTS)))[::-1]
 
     async def _shared_scan(self) -> None:
         """Scan all replicas. Concurrent callers wait for the same scan."""
@@ -128,7 +138,8 @@ class NodeReporter:
         await done
 
     async def _scan(self) -> None:
-        pace = Pace(self._turns)
+        self._scan_began_at = self._reactor.seconds()
+        pace = TimedPace(self._turns)
         replicas = self._replicas.groups
         dormant: dict[GroupID, tuple[int, Term, Offset, Offset, int]] = {}
         for group in list(replicas):
@@ -161,7 +172,11 @@ class NodeReporter:
         self._group_rows.retain(found)
         if self._replica_rows.purge_tombstones() | self._group_rows.purge_tombstones():
             self.session_id = uuid.uuid4().hex[:12]  # all requesters get a full report
+        if pace.spend(len(replicas)):  # the health checks read a flag of each replica
+            await pace.rest()
         self._scanned_gauges = self._gauges()
+        if pace.spend(len(replicas)):
+            await pace.rest()
         self._scan_number += 1
         self._scanned_at = self._reactor.seconds()
 
@@ -201,7 +216,7 @@ class VersionedRows(Generic[K, V]):
 
     def purge_tombstones(self) -> bool:
         """Drop the tombstones if there are too many. Return True if so: readers must then start again."""
-        many = len(self._tombstones) > len(self._rows) + FIRST_PART_ROWS
+        many = len(self._tombstones) > len(self._rows) + SPARE_TOMBSTONES
         if many:
             self._tombstones.clear()
         return many

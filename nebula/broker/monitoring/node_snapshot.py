@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from typing import Any, NamedTuple, cast
 
 from nebula.broker.fitness.checks import Storage
@@ -28,7 +29,8 @@ class Rate(NamedTuple):
 
 def total(rates: Iterable[Rate]) -> Rate:
     """The sum of the rates."""
-    return Rate(*map(sum, zip(Rate(), *rates, strict=True)))
+    rows = [Rate(), *rates]
+    return Rate(*(sum(map(itemgetter(column), rows)) for column in range(len(Rate._fields))))
 
 
 def replica_row(row: Sequence[object]) -> ReplicaRow:

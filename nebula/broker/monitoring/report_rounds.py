@@ -16,12 +16,14 @@ from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.node_report import REPORT_CACHE_S
 from nebula.broker.monitoring.report_types import NodeReport
 from nebula.broker.process.clock import Clock, Timer
-from nebula.broker.process.turns import Pace, Turns, WaitList
+from nebula.broker.process.turns import TimedPace, Turns, WaitList
 from nebula.model import NebulaError, NodeName
 
 POLL_INTERVAL_S = 1.0
 ROUND_TIMEOUT_S = 0.5
 """Seconds that a round waits for reports. A hung node is not waited for again until it has responded."""
+FIRST_ROUND_S_PER_PARTITION, MAX_FIRST_ROUND_S = 0.001, 2.0
+"""The first round after a pause waits longer in a large cluster: it has no earlier reports to show in their place."""
 IDLE_S = 5.0
 """Seconds without a request after which polling stops."""
 
@@ -90,7 +92,7 @@ class ReportRounds:
         began = self._clock.seconds()
         is_first = self._is_cold
         self._outdated = self._is_cold = False
-        await self._poll_nodes()
+        await self._poll_nodes(self._first_timeout_s() if is_first else ROUND_TIMEOUT_S)
         # Only two reports tell a replica that is behind from one whose acknowledgement is in flight.
         self._outdated |= is_first and self.snapshot.totals.has_behind
         if self._outdated and not self._stopped:
@@ -111,20 +113,24 @@ class ReportRounds:
         self._last_round_at = self._clock.seconds()
         self._waiting.fire(None)
 
-    async def _poll_nodes(self) -> None:
+    def _first_timeout_s(self) -> float:
+        partitions = len(self.snapshot.state.topics.by_group)
+        return min(ROUND_TIMEOUT_S + FIRST_ROUND_S_PER_PARTITION * partitions, MAX_FIRST_ROUND_S)
+
+    async def _poll_nodes(self, timeout_s: float) -> None:
         """Poll every node that has no request in flight, and wait briefly for the reports."""
         names = [name for name in self.snapshot.sync_nodes() if name not in self._in_flight]
         self._in_flight.update(names)
         self._awaited = set(names)
         self._collected = Deferred()
-        timer = self._clock.callLater(ROUND_TIMEOUT_S, self._stop_waiting)
+        timer = self._clock.callLater(timeout_s, self._stop_waiting)
         for name in names:
             asked = Deferred.fromCoroutine(self._fetch_report(name))
             asked.addErrback(self._request_failed, name).addBoth(self._request_ended, name)
         await self._collected
         if timer.active():
             timer.cancel()
-        await self.snapshot.reassess(Pace(self._turns))
+        await self.snapshot.reassess(TimedPace(self._turns))
 
     async def _fetch_report(self, name: NodeName) -> None:
         """Request all parts of a node's report."""
@@ -134,10 +140,10 @@ class ReportRounds:
             if node is None:
                 return  # the node was removed meanwhile
             report = await self._calls.ask(name, get_node_report, *node.request_arguments())
+            if more := report["more"]:
+                await self._turns.next()  # parts of several nodes arrive together, and this node's own without a pause
             node.apply_report(report, self._clock.seconds())
             self._on_report(report)
-            if more := report["more"]:
-                await self._turns.next()  # this node's own parts come without a pause
 
     def _request_failed(self, failure: Failure, name: NodeName) -> None:
         if not failure.check(NebulaError):  # otherwise the node is down, or its release has no reports

@@ -31,7 +31,6 @@ class ReplicaSamples(ReplicaListener):
         self._elections.pop(replica.name, None)
 
     def samples(self) -> Iterator[Sample]:
-        yield "nebula_log_damaged", (), self._replicas.count_corrupt()
         traffic: dict[str, tuple[Traffic, Traffic]] = defaultdict(lambda: (Traffic(), Traffic()))
         for _group, replica in sorted(self._replicas.groups.items()):
             name = replica.name
@@ -48,6 +47,7 @@ class ReplicaSamples(ReplicaListener):
                 lags[voter.node] = min(lag, lags.get(voter.node, lag))
             for node, lag in lags.items():
                 yield "nebula_raft_match_lag", (name, node), lag
+        yield "nebula_log_damaged", (), self._replicas.count_corrupt()
         for topic, totals in sorted(traffic.items()):
             for way, total in zip(("produce", "fetch"), totals, strict=True):
                 yield f"nebula_{way}_requests", (topic,), total.requests

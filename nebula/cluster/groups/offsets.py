@@ -27,6 +27,10 @@ def size_of(row: Committed | None) -> int:
     return ROW + len(row.metadata) if row is not None else 0
 
 
+def total_size(rows: Collection[Committed]) -> int:
+    return ROW * len(rows) + sum([len(row.metadata) for row in rows])
+
+
 class WaitingOffsets:
     """Offsets that were committed in transactions, until those have ended (KIP-98).
 
@@ -116,7 +120,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
     @property
     def nbytes(self) -> int:
         """Approximate memory use in bytes."""
-        return sum(map(size_of, self.values())) + self.waiting.nbytes
+        return total_size(self.values()) + self.waiting.nbytes
 
     def move(self, grown: Callable[[int], None]) -> None:
         """Transfer the offsets to another group, and report changes of their size to its `grown` from now on."""
@@ -126,7 +130,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
         """The number of bytes by which `rows` would grow the group."""
-        return sum(size_of(row) - size_of(self.get(tp)) for tp, row in rows.items())
+        return total_size(rows.values()) - total_size(list(filter(None, map(self.get, rows))))
 
     def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
         """Keep offsets that were committed."""

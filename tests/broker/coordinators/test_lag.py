@@ -63,7 +63,7 @@ class LagTests(test_health.StandIn):
             return here(some)
 
         self.patch(self.watch, "here", slowly)
-        self.patch(lag, "pause", lambda _clock: pauses.append(Deferred()) or pauses[-1])
+        self.patch(lag, "pause_for_own_turn", lambda _clock: pauses.append(Deferred()) or pauses[-1])
         result = Deferred.fromCoroutine(self.watch.measure_in_slices(asks))
         self.assertEqual(steps, [1, 1])
         pauses.pop().callback(None)

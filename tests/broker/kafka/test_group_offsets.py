@@ -10,8 +10,8 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
-from nebula.broker.kafka.apis.group_offsets import OFFSET_UNITS
-from nebula.broker.process.turns import Pace
+from nebula.broker.kafka.apis.group_offsets import APPEND_UNITS, OFFSET_UNITS
+from nebula.broker.process.turns import Pace, TimedPace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.wire import errors
 from tests.support.apis import Api
@@ -90,6 +90,23 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.assertEqual(turns, 10)
         offsets = self.node.groups.shard("g").groups["g"].offsets
         self.assertEqual([offsets["many", n].offset for n in range(20)], [2] + [1] * 19)
+
+    def test_long_commits_are_appended_in_turns_of_their_own(self) -> None:
+        """If this failed, the members of a large group would stall their coordinator by committing together."""
+        self.patch(TimedPace, "MIN_UNITS", 3 * APPEND_UNITS)
+        self.node.create("many", 3)
+        for count, is_immediate in ((2, True), (3, False)):
+            parts = [{"partition_index": n, "committed_offset": 1} for n in range(count)]
+            topics = [{"name": "many", "partitions": parts}]
+            body = {"group_id": "g", "generation_id_or_member_epoch": -1, "topics": topics}
+            replica = self.node.groups.shard("g").replica
+            end = replica.end.offset + count
+            request = b"".join(wire.encode_request(Api.OffsetCommit, 7, count, "c", body))
+            self.node.client.frame_received(memoryview(request)[4:])
+            self.assertEqual(replica.end.offset == end, is_immediate)
+            self.node.clock.turn()
+            self.node.run()
+            self.assertEqual(replica.end.offset, end)
 
     def test_the_id_is_stored(self) -> None:
         """If this failed, the next coordinator would take an old topic's offset for the new one's."""

@@ -16,7 +16,7 @@ from nebula.broker.monitoring.health_checks import MAX_PROBLEMS_PER_KIND, UNREAD
 from nebula.broker.monitoring.lag_history import trend
 from nebula.broker.monitoring.node_report import REPORT_CACHE_S, NodeReporter
 from nebula.broker.monitoring.node_snapshot import NodeSnapshot
-from nebula.broker.process.turns import Pace
+from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.services.problems import health_problem
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
@@ -275,7 +275,7 @@ class NodeReportTests(SynchronousTestCase):
 
     def test_a_long_report_arrives_in_parts(self):
         """If this failed, the console would lack groups, keep deleted ones, or get each event again."""
-        self.patch(node_report, "FIRST_PART_ROWS", 2)
+        self.patch(node_report, "PART_ROWS", 2)
         clock, events, news = Clock(), EventLog("n1"), NodeSnapshot("n1")
         groups = {name: {"group": name} for name in "abc"}
         reporter = NodeReporter(
@@ -298,6 +298,22 @@ class NodeReportTests(SynchronousTestCase):
         del groups["a"]
         clock.advance(REPORT_CACHE_S)
         self.assertEqual(poll(), ("bc", True, 0))
+
+    def test_parts_are_small_until_a_report_is_late(self):
+        """If this failed, a console's first load would stall all nodes, or never get all rows of a slow one."""
+        clock, events, news, sizes = Clock(), EventLog("n1"), NodeSnapshot("n1"), []
+        groups = {number: {"group": number} for number in range(500)}
+        gauges, traffic = {"histograms": {}}.copy, Mock(since=lambda _step: [])
+        reporter = NodeReporter(
+            Mock(groups={}), clock, Turns(clock), events, {}, gauges, lambda _: succeed(groups), traffic
+        )
+        for _ in range(450):
+            events.emit("node", "ready")
+        for delay in (0, 0, 1.6):
+            clock.advance(delay)
+            news.apply_report(report := self.successResultOf(reporter.report(*news.request_arguments())), 0)
+            sizes.append((len(report["groups"][1]), len(report["events"])))
+        self.assertEqual((sizes, news.groups), ([(100, 100), (100, 100), (300, 250)], groups))
 
     def test_a_dormant_replica_that_has_changed(self):
         """If this failed, an idle partition would keep its former leader or its lag in the reports."""

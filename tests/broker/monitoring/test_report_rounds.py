@@ -28,6 +28,7 @@ class OneNode:
     def __init__(self) -> None:
         self.nodes = {"n1": self}
         self.last = ""
+        self.state = SimpleNamespace(topics=SimpleNamespace(by_group={}))
 
     def sync_nodes(self) -> list[str]:
         return ["n1"]
@@ -107,6 +108,16 @@ class RoundTests(SynchronousTestCase):
             self.clock.advance(REPORT_CACHE_S)
             self.successResultOf(page)
             self.assertEqual(self.snapshot.last, REPORT_CACHE_S if self.responds else "", cause)
+
+    def test_the_first_round_waits_longer_in_a_large_cluster(self):
+        """If this failed, the first page would call partitions leaderless whose rows are still being sent."""
+        self.start()
+        self.responds, self.snapshot.state.topics.by_group = False, range(1000)
+        page = self.rounds.fresh()
+        self.clock.advance(1.4)
+        self.assertNoResult(page)
+        self.clock.advance(0.2)
+        self.successResultOf(page)
 
     def test_a_round_waits_for_every_part_of_every_node(self):
         """If this failed, health would be judged from incomplete reports."""

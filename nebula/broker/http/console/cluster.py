@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from itertools import chain
+from operator import attrgetter
 from typing import cast
 
 from nebula.broker.http.console.responses.cluster import (
@@ -63,7 +64,7 @@ class ClusterHandlers:
             "disk_used": seen.disk_used,
             "disk_free_bytes": now["disk_free"],
             "disk_full": now["disk_full"],
-            "log_bytes": sum(replica.nbytes for replica in news.replicas.values()),
+            "log_bytes": sum(map(attrgetter("nbytes"), news.replicas.values())),
             "long_turns": turns,
             "longest_turn": longest,
             "sync_ms": percentile_ms(news.sync_counts()),

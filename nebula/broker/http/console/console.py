@@ -170,12 +170,17 @@ class Console(NodeService):
             failures=FailureHandlers(failures, authorizer, settings.console_values),
         )
         self._followers = LiveStreams(events, self._answer)
-        self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._followers.send_updates)
+        after_round = partial(self._update_streams, events)
+        self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, after_round)
         self._searches = 0
         internal_calls = InternalCalls(cluster, self._clock, kafka)
         run_console_request.serve(calls, internal_calls.here)
         transfer_leaderships.serve(calls, hand_over)
         self._actions = self._make_actions(internal_calls, publisher, group_details)
+
+    async def _update_streams(self, events: MergedEvents) -> bool:
+        await events.settle_in_slices(self._turns.next)
+        return await self._followers.send_updates()
 
     def _serve_reports(self, reporter: NodeReporter, group_reports: GroupReports) -> None:
         calls = self._calls
@@ -418,6 +423,7 @@ class PathHandlers:
         )
         health = ClusterAssessment(snapshot, links, events.gone)
         self._cluster = ClusterHandlers(snapshot, health)
+        self._turns = turns
         pace = partial(Pace, turns)
         self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
         history, raft = HistoryHandlers(snapshot, calls, time.time), RaftHandlers(snapshot)
@@ -469,7 +475,7 @@ class PathHandlers:
 
         :raises BadRequest: there is no such path or thing, or a parameter is not valid.
         """
-        self._events.settle()
+        await self._events.settle_in_slices(self._turns.next)
         page = cast(PageResponse[ResponseBody] | None, self._pages.get(path[0]))
         thing = cast(ItemResponse[ResponseBody] | None, self._things.get(path[0]))
         if len(path) == 1 and page is not None:

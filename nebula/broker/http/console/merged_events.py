@@ -7,7 +7,8 @@ that loses its node continues at another one. Events of different nodes are in t
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from operator import itemgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.broker.http.console.responses.cluster import RecentChange
@@ -20,6 +21,7 @@ if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker ca
     from nebula.broker.monitoring.report_types import NodeReport
 
 KEPT = 5_000
+SETTLED_PER_TURN = 250
 
 
 class MergedEvent(NamedTuple):
@@ -64,9 +66,18 @@ class MergedEvents:
         """Add the events of one node's account. They are in the list once `settle` is called."""
         self._new += account["events"]
 
-    def settle(self) -> None:
-        """Order what has come since the last call, and append it."""
-        new, self._new = sorted(self._new, key=lambda event: event["ts"]), []
+    async def settle_in_slices(self, next_turn: Callable[[], Awaitable[object]]) -> None:
+        """Like `settle`. The first reports bring thousands of events."""
+        for _ in range(len(self._new) // SETTLED_PER_TURN):
+            await next_turn()
+            self.settle(SETTLED_PER_TURN)
+        self.settle()
+
+    def settle(self, limit: int | None = None) -> None:
+        """Order the events that have come since the last call, and append them, or the first `limit`."""
+        self._new.sort(key=itemgetter("ts"))
+        new = self._new[:limit]
+        del self._new[:limit]
         for event in new:
             node, number = event["node"], event["id"]
             last = self._last.get(node, 0)

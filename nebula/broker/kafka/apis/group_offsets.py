@@ -24,7 +24,7 @@ from nebula.broker.kafka.connection import Caller, requests_paused
 from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.rows import each_row, echoing_row, partition_errors
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import TimedPace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.cluster.groups.assigned import AssignedGroup
@@ -58,8 +58,8 @@ TXN_BY_ID = 6
 It has the error codes of OffsetCommit version `BY_ID` (KIP-1319)."""
 BEFORE_IDS = 8
 """The OffsetCommit version whose error codes apply to earlier versions of TxnOffsetCommit."""
-OFFSET_UNITS = 10
-"""The cost of validating and encoding one offset, in `Pace` units."""
+OFFSET_UNITS, APPEND_UNITS = 5, 3
+"""The costs of validating and encoding one offset, and of adding it to the batch, in `Pace` units."""
 
 
 @dataclass(slots=True)
@@ -105,10 +105,11 @@ class OffsetApi:
 
     async def _checked(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
         """Validate and encode the offsets in slices, before the group checks them. Topics are given by name."""
-        found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), Pace(self.turns), self.wall_ms()
+        found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), TimedPace(self.turns), self.wall_ms()
         is_first_reset = self._is_first_reset(body)
         for wanted, answered in zip(body["topics"], found.topics, strict=True):
             topic = self.cluster.topic(wanted["name"])
+            topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
             for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
                 tp, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
                 row["error_code"] = self._unknown(topic, part["partition_index"])
@@ -116,7 +117,7 @@ class OffsetApi:
                 if not row["error_code"] and len(metadata) > self.groups.settings.metadata_max:
                     row["error_code"] = errors.OFFSET_METADATA_TOO_LARGE
                 if topic is not None and not row["error_code"]:
-                    epoch, topic_id = part.get("committed_leader_epoch", -1), bytes.fromhex(topic.topic_id)
+                    epoch = part.get("committed_leader_epoch", -1)
                     found.offsets[tp] = Committed(part["committed_offset"], epoch, metadata, now_ms, topic_id)
                     if part.get("source_offset", -1) >= 0 and self._takes_origin(topic, part.get("writer", 0)):
                         found.offsets[tp] = found.offsets[tp]._replace(
@@ -130,6 +131,9 @@ class OffsetApi:
                 if pace.spend(OFFSET_UNITS):
                     with requests_paused(caller.connection):  # otherwise a later commit could overtake this one
                         await pace.rest()
+        if APPEND_UNITS * len(found.rows) >= pace.MIN_UNITS:
+            with requests_paused(caller.connection):
+                await pace.rest()
         return found
 
     def _is_first_reset(self, body: bodies.OffsetCommitRequest) -> bool:

@@ -290,7 +290,7 @@ class ConsoleTests(ConsoleCase):
         """Broken: for seconds the list has some of the groups, or none, and looks as if it were whole."""
         for number in range(5):
             self.act("group-reset", group=f"g{number}", topic="orders", to="latest")
-        with mock.patch.object(node_report, "FIRST_PART_ROWS", 2):
+        with mock.patch.object(node_report, "PART_ROWS", 2):
             answer = self.get("groups")
         self.assertEqual((answer["total"], answer["incomplete"]), (5, None))
         snapshot = self.console._snapshot

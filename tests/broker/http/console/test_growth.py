@@ -13,11 +13,12 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.http.console.merged_events import SETTLED_PER_TURN, MergedEvents
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import near
 from nebula.broker.monitoring.group_reports import GroupReports
-from nebula.broker.monitoring.metrics import SLICE, MetricsSnapshot
-from nebula.broker.monitoring.node_report import FIRST_PART_ROWS, VersionedRows
+from nebula.broker.monitoring.metrics import SAMPLE_COST_US, MetricsSnapshot
+from nebula.broker.monitoring.node_report import SPARE_TOMBSTONES, VersionedRows
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.groups import Group, GroupSettings
 from nebula.cluster.groups.consumer import TopicIdPartition
@@ -110,19 +111,36 @@ class GrowthTests(SynchronousTestCase):
     def test_groups_that_come_and_go(self) -> None:
         """If this failed, a node would remember the name of each group for ever that the console has once seen."""
         rows = VersionedRows()
-        for number in range(3 * FIRST_PART_ROWS):
+        for number in range(3 * SPARE_TOMBSTONES):
             rows.put(number, "row")
             rows.retain([number])
             rows.purge_tombstones()
-        self.assertLessEqual(len(rows.since(1, FIRST_PART_ROWS)[2]), FIRST_PART_ROWS + 1)
+        self.assertLessEqual(len(rows.since(1, SPARE_TOMBSTONES)[2]), SPARE_TOMBSTONES + 1)
+
+    def test_the_first_events(self) -> None:
+        """If this failed, the console's first load would merge thousands of events in one turn, or out of order."""
+        merged, counts, numbers = MergedEvents(), [], range(2 * SETTLED_PER_TURN + 1)
+        merged.add({"events": [{"ts": n, "id": n + 1, "node": "n1", "kind": "node"} for n in reversed(numbers)]})
+        self.successResultOf(merged.settle_in_slices(lambda: succeed(counts.append(len([*merged.events()])))))
+        self.assertEqual((counts, [each["ts"] for each in merged.events()]), ([0, SETTLED_PER_TURN], [*numbers]))
+
+    def test_the_lag_of_a_large_group(self) -> None:
+        """If this failed, a report would update the lag of all partitions of a group in one turn."""
+        reports, rests = GroupReports(None, None, None), []
+        reports._by_group = {"g": [PartitionLag("g", "t", n, 0, 5, 0.0) for n in range(1450)]}
+        group = SimpleNamespace(name="g", offsets={("t", n): SimpleNamespace(offset=3) for n in range(1450)})
+        pace = Pace(SimpleNamespace(next=lambda: succeed(rests.append(None))))
+        lags = self.successResultOf(reports._paced_lags(group, pace))
+        self.assertEqual((len(rests), [each.records for each in lags]), (3, [2] * 1450))
 
     def test_metrics(self) -> None:
         """If this failed, a node with ten thousand partitions would stand still for a third of a
         second at each scrape."""
-        taken, rests = MetricsSnapshot(), []
-        source = SimpleNamespace(samples=lambda: [("nebula_ready", (), 1)] * (2 * SLICE + 1))
-        self.successResultOf(taken.take(source, lambda: succeed(rests.append(len(taken.values)))))
-        self.assertEqual((rests, len(taken.values)), ([SLICE, 2 * SLICE], 2 * SLICE + 1))
+        taken, rests, per_turn = MetricsSnapshot(), [], Pace.SLICE // SAMPLE_COST_US
+        source = SimpleNamespace(samples=lambda: [("nebula_ready", (), 1)] * (2 * per_turn + 1))
+        turns = SimpleNamespace(next=lambda: succeed(rests.append(len(taken.values))))
+        self.successResultOf(taken.take(source, Pace(turns)))
+        self.assertEqual((rests, len(taken.values)), ([per_turn, 2 * per_turn], 2 * per_turn + 1))
 
 
 class TurnTests(ConsoleCase):
