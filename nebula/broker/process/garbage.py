@@ -63,7 +63,7 @@ class GarbageCollection(NodeService):
     def startService(self) -> None:
         super().startService()
         gc.callbacks.append(self._untrack)
-        gc.set_threshold(*self._thresholds[:OLDEST], NEVER)
+        gc.set_threshold(self._thresholds[YOUNGEST], self._thresholds[MIDDLE], NEVER)
         self._reactor.repeat_after_work(WORK_S, self.collect_youngest)
 
     def stopService(self) -> None:

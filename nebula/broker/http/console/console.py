@@ -146,7 +146,7 @@ class Console(NodeService):
         self._serve_reports(reporter, group_reports)
         read_event_archive.serve(calls, past)
         get_tier_status.serve(calls, lambda topic: tier_status(topic)["partitions"])
-        events = MergedEvents()
+        self._events = events = MergedEvents()
         self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
         permissions = AclHandlers(self._snapshot, authorizer, self._clock, lambda node: calls.ask(node, list_used_acls))
         group_details = GroupDetails(cluster, settings, calls)
@@ -170,16 +170,15 @@ class Console(NodeService):
             failures=FailureHandlers(failures, authorizer, settings.console_values),
         )
         self._followers = LiveStreams(events, self._answer)
-        after_round = partial(self._update_streams, events)
-        self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, after_round)
+        self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
         self._searches = 0
         internal_calls = InternalCalls(cluster, self._clock, kafka)
         run_console_request.serve(calls, internal_calls.here)
         transfer_leaderships.serve(calls, hand_over)
         self._actions = self._make_actions(internal_calls, publisher, group_details)
 
-    async def _update_streams(self, events: MergedEvents) -> bool:
-        await events.settle_in_slices(self._turns.next)
+    async def _update_streams(self) -> bool:
+        await self._events.settle_in_slices(self._turns.next)
         return await self._followers.send_updates()
 
     def _serve_reports(self, reporter: NodeReporter, group_reports: GroupReports) -> None:
