@@ -10,7 +10,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import should_postpone
 from nebula.broker.services.service import NodeService
 
-TURN_S, PAUSE_S = 0.0005, 0.002
+TURN_S, PAUSE_S = 0.001, 0.002
 """Seconds after which the remaining services wait for a later reactor turn, and the pause until then."""
 
 
