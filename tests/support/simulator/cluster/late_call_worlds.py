@@ -160,7 +160,7 @@ class LateMirrorWorld(WithLateCalls, MirrorWorld):
         )
         body = {"group_id": "mailers", "topics": rows}
         await client._ask(
-            lambda until: client._core.groups._ask("mailers", ALTER_SHARE_OFFSETS, body, None, until), None
+            lambda until: client._core.groups._ask("mailers", ALTER_SHARE_OFFSETS, body, dict, until), None
         )
 
 
