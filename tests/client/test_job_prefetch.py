@@ -25,8 +25,13 @@ class PrefetchTests(QueueCase):
         options = {"group": "g", "protocol": "share", "stop": self.stop, "prefetch": PREFETCH} | options
         self.client.run(lambda job: None if job.offset < short_jobs else self.handler(job), "stars", **options)
         self.run_until(lambda: self.handler.started)
-        self.assertEqual(self.acknowledged(0.1), [(offset, ACCEPT, {}) for offset in range(short_jobs)])
-        return range(self.handler.started[-1] + 1, JOBS - len(self.leaders.offered))
+        acknowledged = self.acknowledged(0.1)
+        fetched = range(self.handler.started[-1] + 1, JOBS - len(self.leaders.offered))
+        waiting, self.surplus = fetched[: options["prefetch"]], fetched[options["prefetch"] :]
+        accepted = [(offset, ACCEPT, {}) for offset in range(short_jobs)]
+        self.assertEqual(acknowledged, accepted + [(offset, RELEASE, UNSTARTED) for offset in self.surplus])
+        self.assertLessEqual(len(self.surplus), options["prefetch"])
+        return waiting
 
     def requests(self):
         return len(self.sent(apis.SHARE_FETCH)) + len(self.sent(apis.SHARE_ACKNOWLEDGE))
@@ -35,6 +40,19 @@ class PrefetchTests(QueueCase):
         """If this failed, each job would need a request, or the worker's memory would grow with the backlog."""
         self.assertEqual(len(self.work()), PREFETCH)
         self.assertLess(self.requests(), 2 * SHORT_JOBS / PREFETCH)
+
+    def test_fetch_overlaps_short_jobs(self):
+        """If this failed, the worker and the leader would wait for each other in turns."""
+        self.work()
+        self.assertGreater(len(self.surplus), 0)
+
+    def test_no_surplus_for_slower_jobs(self):
+        """If this failed, a worker whose window outlasts a fetch would keep fetching jobs that it must return."""
+        self.work()
+        for _ in range(50):
+            self.handler.finish(self.handler.started[-1])
+            self.world.run(0.004)
+        self.assertEqual([kind for _offset, kind, _fields in self.acknowledged(0.1)], [ACCEPT] * 50)
 
     def test_default(self):
         """If this failed, jobs would wait in a worker without `prefetch`, or its handlers would not share requests."""
@@ -53,7 +71,7 @@ class PrefetchTests(QueueCase):
         waiting = self.work()
         self.assertEqual(self.acknowledged(1.0), [(offset, RELEASE, UNSTARTED) for offset in waiting])
         self.world.run(1.5)
-        self.assertEqual((self.leaders.offered[0][0], self.handler.started), (waiting.stop, [SHORT_JOBS]))
+        self.assertEqual((self.leaders.offered[0][0], self.handler.started), (self.surplus.stop, [SHORT_JOBS]))
 
     def test_finished_job_waits_briefly(self):
         """If this failed, the acknowledgement of a job would wait for the long job after it."""

@@ -518,7 +518,9 @@ class QueueFeed(Feed):
             self._idle_tick_s = QUIET_TICK_S
 
     def _capacity(self) -> int:
-        return 0 if self.is_grouping else self._free_handlers() + (self._window.size if self._window else 0)
+        if self.is_grouping:
+            return 0
+        return self._free_handlers() + (self._window.size + self._window.expected_starts if self._window else 0)
 
     def _free_handlers(self) -> int:
         """The handlers without a job; negative if jobs wait."""
@@ -554,6 +556,8 @@ class QueueFeed(Feed):
             for item in items:
                 self.retries.restore(item)
         self.slots.note_jobs()
+        if self._window is not None:
+            self._window.note_delivery(len(items) > wanted, self._loop.now)
         self.backlog.add(items[:wanted])
         self.backlog.settled.extend(items[wanted:])
         self.collect()

@@ -2,6 +2,10 @@
 
 A job that waits in one worker cannot start in another. So a worker fetches ahead only as many jobs as it has recently
 finished, and returns those that wait nevertheless.
+
+If the handlers finish a full window faster than a fetch takes, the worker and the leader would work in turns. The next
+fetch then also replaces the waiting jobs that are expected to start before its response. If they have not, the feed
+returns the surplus at once.
 """
 
 from __future__ import annotations
@@ -31,17 +35,38 @@ class PrefetchWindow:
         """The number of finished jobs, which decays exponentially, and the time of that value."""
         self._unstarted: set[WorkItem] = set()
         """The jobs that were waiting at the latest check."""
-        self._checked_at = self._grouping_since = -math.inf
+        self._starts_per_fetch = 0
+        """An estimate of the jobs that can start while a fetch is in flight."""
+        self._checked_at = self._grouping_since = self._delivered_at = -math.inf
+
+    @property
+    def expected_starts(self) -> int:
+        """The waiting jobs that a fetch may replace already."""
+        return min(self._starts_per_fetch, self._backlog.ready)
+
+    def note_delivery(self, has_surplus: bool, now: float) -> None:
+        """Adapt `expected_starts` to whether the handlers have run out of jobs. Call it before adding the new ones."""
+        if has_surplus:
+            self._starts_per_fetch = 0
+        elif now > self._delivered_at:  # a response has a delivery for each partition
+            self._delivered_at = now
+            if waiting := self._backlog.ready:
+                self._starts_per_fetch = max(0, self._starts_per_fetch - waiting)
+            else:
+                self._starts_per_fetch = min(self.size, 2 * self._starts_per_fetch + 1)
 
     def note_finished(self, jobs: int, now: float) -> None:
         """Adapt the size to the jobs that have finished since the last call. A single one says nothing of a rate."""
         earlier = self._finished * math.exp((self._finished_at - now) / WORK_AHEAD_S)
         self._finished, self._finished_at = min(earlier + jobs, 2.0 * (self._limit + 1)), now
         self.size = max(0, min(self._limit, int(self._finished) - 1))
+        if self.size < self._limit:
+            self._starts_per_fetch = 0
 
     def may_delay_requests(self, now: float) -> bool:
         """Whether the handlers have so much left that later requests, for more jobs, will do."""
-        if now - self._grouping_since < MAX_GROUPING_S and self.size < 2 * self._backlog.ready:
+        left = self._backlog.ready - self._starts_per_fetch
+        if now - self._grouping_since < MAX_GROUPING_S and self.size < 2 * left:
             return True
         self._grouping_since = now
         return False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis.share_fetch import ShareApi
+from nebula.client.core.job_prefetch import PrefetchWindow
 from tests.support.simulator.cluster.jobs import QUEUES, START_S, JobCluster, JobWorker, PrefetchingWorker, RunWorker
 
 TIER = "gate"
@@ -68,4 +69,15 @@ class IdleWorkerTests(SynchronousTestCase):
         self.cluster.wait("the long job runs", lambda: self.cluster.runs_of("long-40"))
         PrefetchingWorker(self.cluster, 1, (MAILS,))
         self.cluster.run_for(2.5)
+        self.assertEqual([run.delivery for run in self.cluster.runs], [1] * len(self.cluster.jobs))
+
+    def test_jobs_that_were_requested_too_early(self):
+        """If this failed, the surplus of a fetch that overlaps a long job would be lost, run twice, or count."""
+        surpluses, note = [], PrefetchWindow.note_delivery
+        self.patch(PrefetchWindow, "note_delivery", lambda *given: surpluses.append(given[1]) or note(*given))
+        for kind, count, seconds in (("short", 900, 1e-6), ("long", 3, 0.1), ("short", 200, 1e-6)):
+            self.cluster.send(MAILS, [kind] * count, seconds)
+        PrefetchingWorker(self.cluster, 1, (MAILS,))
+        self.cluster.drain((MAILS,))
+        self.assertIn(True, surpluses[10:])
         self.assertEqual([run.delivery for run in self.cluster.runs], [1] * len(self.cluster.jobs))
