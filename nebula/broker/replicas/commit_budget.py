@@ -40,6 +40,8 @@ QUEUE_DELAY_S, MAX_DELAY_S = 0.06, 0.5
 Otherwise, and at most, it is the second: larger writes and syncs use a disk and a CPU better."""
 LIGHT_PRODUCER_S = 3.0
 """The short delay applies for so long after a request of a producer that has not had to wait for as long."""
+BULK_PRODUCER_S = 60.0
+"""A producer that has waited with a request above `MIN_BYTES` is not light for so long, even if its next ones fit."""
 MIN_BYTES, MAX_BYTES = 128 << 10, 32 << 20
 """The bounds of the limit. An idle node knows no rate, and begins with the minimum."""
 LIGHT_BYTES = 16 << 10
@@ -60,7 +62,17 @@ MAX_BEHIND_STALLED_S = 30.0
 class BudgetAccount:
     """One connection's part of the budget."""
 
-    __slots__ = ("client", "credit", "on_granted", "queued_at", "stalled", "uncommitted", "waited_s", "wanted")
+    __slots__ = (
+        "client",
+        "credit",
+        "heavy_until",
+        "on_granted",
+        "queued_at",
+        "stalled",
+        "uncommitted",
+        "waited_s",
+        "wanted",
+    )
 
     def __init__(self) -> None:
         self.uncommitted = 0
@@ -72,7 +84,7 @@ class BudgetAccount:
         """The size of the request that waits; 0 if none does."""
         self.client = ""
         self.on_granted: Callable[[], object] | None = None
-        self.queued_at = -inf
+        self.queued_at = self.heavy_until = -inf
         self.waited_s = 0.0
         """During `on_granted`: for how long the request has waited."""
 
@@ -150,13 +162,15 @@ class CommitBudget:
     def note_producer(self, account: BudgetAccount) -> None:
         """Record that a connection produces. One that never waits gets a short queue in front of the bottleneck."""
         now = self._clock.seconds()
-        if now > account.queued_at + LIGHT_PRODUCER_S:
+        if now > account.heavy_until:
             self._light_producer_at = now
 
     def wait(self, account: BudgetAccount, size: int, client: str, on_granted: Callable[[], object]) -> None:
         """Call `on_granted` once the account has credit for its next request. `client` names it for operators."""
         account.wanted, account.client, account.on_granted = size, client, on_granted
         account.queued_at = self._clock.seconds()
+        heavy_s = BULK_PRODUCER_S if size > MIN_BYTES else LIGHT_PRODUCER_S
+        account.heavy_until = max(account.heavy_until, account.queued_at + heavy_s)
         if account.stalled:
             self._behind_stalled[account] = None
         else:

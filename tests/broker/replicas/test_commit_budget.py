@@ -81,6 +81,16 @@ class CommitBudgetTests(SynchronousTestCase):
         self.run_for(4)
         self.assertApproximates(max(self.delays), 0.5, 0.06)
 
+    def test_a_bulk_producer_whose_requests_fit_is_not_light(self):
+        """If this failed, several bulk loads would shorten the queue for each other, and all be slower."""
+        self.has_light_producer = False
+        self.budget.wait(bulk := BudgetAccount(), 500_000, "client", list)
+        self.start(10e6, [500_000])
+        self.run_for(4)
+        self.budget.note_producer(bulk)
+        self.run_for(2)
+        self.assertApproximates(self.delays[-1], 0.5, 0.06)
+
     def test_the_maximum(self):
         """If this failed, a fast node could reach Raft's limit, and refuse batches of a healthy partition."""
         self.start(1e9, [10**6])
