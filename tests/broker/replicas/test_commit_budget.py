@@ -84,8 +84,8 @@ class CommitBudgetTests(SynchronousTestCase):
     def test_a_bulk_producer_whose_requests_fit_is_not_light(self):
         """If this failed, several bulk loads would shorten the queue for each other, and all be slower."""
         self.has_light_producer = False
-        self.budget.wait(bulk := BudgetAccount(), 500_000, "client", list)
         self.start(10e6, [500_000])
+        self.budget.wait(bulk := BudgetAccount(), 500_000, "client", list)
         self.run_for(4)
         self.budget.note_producer(bulk)
         self.run_for(2)
