@@ -33,6 +33,7 @@ FAILING = {
         SIXTH,
         "test_serialization.ValueTests.test_typed_dicts_and_sets",
     ): "a typed dict may lack a member again, as in 0.3.0",
+    (SIXTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (FIFTH, "test_calls.JSONTests.test_what_cannot_be_json"): "a set is no longer refused",
     (FIFTH, "test_compatibility.ShareGroupTests.test_from_latest"): "the log has a new warning",
     (FIFTH, "test_arguments"): "the module imports an internal class",

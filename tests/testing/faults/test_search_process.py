@@ -341,7 +341,9 @@ class PytestTests(SynchronousTestCase):
         self.assertIn("3 failed, 3 passed", printed)
         self.assertEqual(printed.count("""@pytest.mark.nebula_replay('lose_ack("""), 3, printed)
         self.assertNotIn("flaky", printed)
-        self.assertIn("no fault was injected", pytest(folder, "--nebula-faults=1", "-k", "unrelated"))
+        printed = pytest(folder, "--nebula-faults=1", "-k", "unrelated")
+        self.assertIn("0 faults injected", printed)
+        self.assertNotIn("the run fails", printed)
 
     def test_correct_applications(self):
         """Broken: a fork, a failed last commit or the test's own producer would raise a false alarm."""
