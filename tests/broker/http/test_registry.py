@@ -291,7 +291,7 @@ class LoginTests(SynchronousTestCase):
                     os.environ, NEBULA_USER="bob", NEBULA_PASSWORD_FILE=password, NEBULA_CA=cluster.trusted
                 ):
                     told = nebula("topic", "consume", "mine", "-e", "-b", cluster.bootstrap).err
-                self.assertIn("nebula acl add bob read topic _schemas", told)
+                self.assertIn(f"nebula acl add -b {cluster.bootstrap} bob read topic _schemas", told)
                 with mock.patch.dict(os.environ, XDG_CONFIG_HOME=os.path.abspath(self.mktemp())):
                     credentials = ("--user", "bob", "--password-file", password, "--ca", str(cluster.trusted))
                     self.assertEqual(nebula("context", "add", "bob", cluster.bootstrap, *credentials).code, 0)

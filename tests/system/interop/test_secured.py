@@ -11,6 +11,8 @@ from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.trust.client_trust import client_authorities
+from nebula.broker.trust.secret import read_secrets
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
 from tests.cli.running import nebula
@@ -106,7 +108,7 @@ class SecuredTests(SecuredCase):
             other = os.path.join(home, "other")
             replace(other, b"0123456789abcdef" * 4)
             self.assertEqual(nebula("login", other, "-b", cluster.bootstrap).code, 1)
-            replace(os.path.join(home, "nebula", "admin.pem"), b"the authority of an earlier secret")
+            replace(os.path.join(home, "nebula", "admin.pem"), client_authorities(read_secrets(other)))
             self.assertEqual(nebula("login", secret, "-b", cluster.bootstrap).code, 0)
             listed = nebula("members")
         self.assertEqual(listed.code, 0, listed.err)

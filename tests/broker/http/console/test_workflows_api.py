@@ -165,7 +165,7 @@ class WorkflowTests(SynchronousTestCase):
             "the list", lambda: [row["producer"] for row in self.broker.request("/api/transactions")["rows"]] == [77]
         )
         self.assertIn("error", self.broker.act("transaction-abort", transaction="77"))
-        self.patch(transaction_actions, "HANGS_S", 0)
+        self.patch(transaction_actions, "HANGING_TRANSACTION_S", 0)
         eventually("the abort", lambda: self.broker.act("transaction-abort", transaction="77").get("done"))
         self.assertEqual(self.records("bills"), [(None, b"visible", ())])
 
