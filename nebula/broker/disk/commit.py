@@ -47,6 +47,10 @@ OVERLAPPED_FLUSH_S = 0.001
 (`native/src/overlap.c`). A record then waits for one and a half syncs, and not for three. On a quicker disk, waking a
 thread costs more than that gains."""
 
+LOCAL_FLUSH_S, LOCAL_FLUSH_MEMORY = OVERLAPPED_FLUSH_S / 2, 100
+"""A flush below this duration shows a local disk, so that this many further ones are not overlapped. If they are slow,
+they wait for a checkpoint or for a CPU, and a second thread would only add to the load."""
+
 SLOW_FLUSH_S = 0.005
 """While flushes take so long, they go to the thread, so that Python does not wait for them either.
 That doubles the CPU time."""
@@ -178,6 +182,7 @@ class GroupCommit:
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
         self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S)
+        self._flushes_since_local = LOCAL_FLUSH_MEMORY
         self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
         self._latest_flushes: deque[float] = deque(maxlen=LATEST)
         self._min_inline_bytes = 0
@@ -241,7 +246,7 @@ class GroupCommit:
         """
         least = self._min_inline_bytes
         quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, least)
-        overlaps = self._overlapped_flushes.are_usual and not least
+        overlaps = self._overlapped_flushes.are_usual and self._flushes_since_local >= LOCAL_FLUSH_MEMORY and not least
         return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6), least, overlaps
 
     def synced_in_place(
@@ -296,6 +301,7 @@ class GroupCommit:
         """A small round took so long."""
         if nbytes < FLUSH_BYTES:
             self._overlapped_flushes.observe(seconds)
+            self._flushes_since_local = 0 if seconds < LOCAL_FLUSH_S else self._flushes_since_local + 1
             self._slow_flushes.observe(seconds)
             self._latest_flushes.append(seconds)
             self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0

@@ -11,7 +11,7 @@ from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, LONG_S, QUICK_S, SLOW_DISK_PENALTY_S, GroupCommit
+from nebula.broker.disk.commit import LATEST, LOCAL_FLUSH_MEMORY, LONG_S, QUICK_S, SLOW_DISK_PENALTY_S, GroupCommit
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import WorkThread
 from nebula.model import DiskFailed
@@ -127,6 +127,14 @@ class CommitTests(SynchronousTestCase):
         now[0] += SLOW_DISK_PENALTY_S
         commit.request([file], 1, self.results.append)
         self.assertEqual([name == "nebula-commit" for name in file.syncs], [True, False])
+
+    def test_a_busy_local_disk_gets_no_overlapped_syncs(self) -> None:
+        """Broken: each checkpoint moves the syncs to a thread, or a disk that has become slow never does."""
+        overlaps = []
+        for seconds in [0.0002] + [0.002] * LOCAL_FLUSH_MEMORY:
+            self.commit.synced_in_place([(seconds, 1)], None)
+            overlaps.append(self.commit.in_place()[4])
+        self.assertEqual(overlaps, [False] * LOCAL_FLUSH_MEMORY + [True])
 
     def test_failure_is_final(self) -> None:
         """Broken: a second fdatasync after a failed one "succeeds",

@@ -95,7 +95,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),
     "busy nodes": BusyWorld,
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
-    "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, latency_s=0.001),
+    "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, seconds=3.0, latency_s=0.001),
     "saturated nodes": SaturatedWorld,
     "transactions on saturated nodes": SaturatedTransactionsWorld,
     "partial failures": PartialFailureWorld,
