@@ -14,6 +14,8 @@ MIN_PER_PASS, MAX_PER_PASS, PASSES_PER_ROUND = 125, 500, 8
 SLICE_US, PAUSE_S = 800, 0.005
 """The estimated work of one slice of `visit_slowly`, and the pause after it. A write needs several turns of three
 nodes, and would meet a slice in each of them if there were no pauses."""
+MAX_SLICE_S = 0.001
+"""A slice also ends by the clock, because a slow CPU takes several times the estimate."""
 REFRESH_US = 80
 """The work of taking a replica's progress from the fast path, with cold CPU caches."""
 
@@ -25,11 +27,11 @@ def visit_cost_us(replica: Replica, own_us: int) -> int:
 
 async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 4) -> AsyncIterator[Replica]:
     """Yield those of the present replicas that still run, in short slices. For work that no request waits for."""
-    left = SLICE_US
+    left, began = SLICE_US, clock.seconds()
     for replica in list(replicas):
-        if left <= 0 and not replica.stopped:
-            left = SLICE_US
+        if (left <= 0 or clock.seconds() - began > MAX_SLICE_S) and not replica.stopped:
             await pause_for_own_turn(clock, PAUSE_S)
+            left, began = SLICE_US, clock.seconds()
         if not replica.stopped:
             left -= visit_cost_us(replica, own_us)
             yield replica

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.components import housekeeping
 from nebula.broker.replicas.replicas import CHECKPOINT_BYTES
-from nebula.broker.replicas.rounds import PAUSE_S, REFRESH_US, SLICE_US, Rounds, visit_slowly
+from nebula.broker.replicas.rounds import MAX_SLICE_S, PAUSE_S, REFRESH_US, SLICE_US, Rounds, visit_slowly
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.host import ManualHost
@@ -34,6 +34,20 @@ class SliceTests(SynchronousTestCase):
         done, per_slice = self.visit(1000, take_progress=print), SLICE_US // (20 + REFRESH_US)
         for slices in range(1, 1000 // per_slice + 1):
             self.assertEqual(len(self.visited), slices * per_slice)
+            self.clock.advance(PAUSE_S)
+        self.successResultOf(done)
+
+    def test_a_slow_cpu_gets_shorter_slices(self):
+        """If this failed, a slice would take several milliseconds where its estimate is too low."""
+
+        async def visit():
+            async for replica in visit_slowly([SimpleNamespace(stopped=False, take_progress=None)] * 9, self.clock):
+                self.visited.append(replica)
+                self.clock.rightNow += 0.4 * MAX_SLICE_S
+
+        done = Deferred.fromCoroutine(visit())
+        for count in 3, 6, 9:
+            self.assertEqual(len(self.visited), count)
             self.clock.advance(PAUSE_S)
         self.successResultOf(done)
 
