@@ -108,8 +108,10 @@ class CorruptionReports:
 
     log = Logger()
 
-    def __init__(self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None]) -> None:
-        self._name, self._records, self._stop = name, records, stop
+    def __init__(
+        self, name: str, records: NebulaLog, stop: Callable[[CorruptLog], None], on_unrepairable: Callable[[], None]
+    ) -> None:
+        self._name, self._records, self._stop, self._on_unrepairable = name, records, stop, on_unrepairable
         self.unrepairable = ""
         """The latest corruption in a group's only replica.
         Consumers ask for the same bytes repeatedly; one line is enough."""
@@ -126,6 +128,7 @@ class CorruptionReports:
             self._stop(error)
         elif str(error) != self.unrepairable:
             self.unrepairable = str(error)
+            self._on_unrepairable()
             self.log.critical(
                 "NEB-1303 {name}: {error}. There is no other replica to fetch it from; "
                 "the intact records are still served.",

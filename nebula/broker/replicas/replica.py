@@ -77,6 +77,9 @@ class ReplicaListener:
     def appended(self, replica: Replica) -> None:
         """Called when records were appended to the replica's log. Only `Replicas` receives this event."""
 
+    def found_corrupt(self, replica: Replica) -> None:
+        """Called when a corrupt replica stays open. Only `Replicas` receives this event."""
+
     def rested(self, replica: Replica) -> None:
         """Called when the replica becomes dormant and needs no ticks (see `dormancy.py`)."""
 
@@ -137,7 +140,7 @@ class Replica(ReplicaState):
         self.led_before = False
         """Whether the group has had a leader since this node started.
         From then on Raft alone decides about elections."""
-        self.corruption = CorruptionReports(name, log, self._stop)
+        self.corruption = CorruptionReports(name, log, self._stop, self._report_unrepairable)
         self.read_failed = self.corruption.found
         self.cold_reads = ColdReads(log, drain.read_ahead, self._records_loaded)
         pacer = drain.catch_up if tp is not None else None
@@ -652,6 +655,9 @@ class Replica(ReplicaState):
 
     def _stop(self, error: NebulaError) -> None:
         self._drain.stop_replica(self, error)
+
+    def _report_unrepairable(self) -> None:
+        self._listener.found_corrupt(self)
 
     def free_memory(self) -> None:
         """Allow the memory of a closed replica to be freed with its last reference."""

@@ -112,6 +112,8 @@ class Replicas(ReplicaListener):
         self._checkpoints = LogCheckpoints(self.groups, drain)
         self._closed: dict[GroupID, Damage] = {}
         """Replicas that could not be opened or were stopped, with the reason that was logged."""
+        self._found_corrupt: dict[Replica, None] = {}
+        """Open replicas that are corrupt, or have been. Health checks visit only these."""
         self.without_room: set[GroupID] = set()
         """Replicas that could not be opened because the disk was full. `AssignedReplicas.resume` opens them later."""
         self._newest: GroupID = 0
@@ -196,6 +198,8 @@ class Replicas(ReplicaListener):
             raise
         self.groups[group] = self.active[group] = replica
         self._closed.pop(group, None)
+        if replica.is_quarantined_for_corruption:
+            self.found_corrupt(replica)
         self._newest = max(self._newest, group)
         self._early.forget_before(group)
         if tp is not None:
@@ -508,6 +512,10 @@ class Replicas(ReplicaListener):
     def appended(self, replica: Replica) -> None:
         self.activity.appended(replica)
 
+    def found_corrupt(self, replica: Replica) -> None:
+        if self.has(replica):
+            self._found_corrupt[replica] = None
+
     def rested(self, replica: Replica) -> None:
         self.active.pop(replica.group, None)
 
@@ -530,7 +538,7 @@ class Replicas(ReplicaListener):
         """The replicas that are closed, corrupt or being repaired."""
         for group, damage in self._closed.items():
             yield damage._replace(state="repairing") if self._repairs is not None and group in self._repairs else damage
-        for replica in self.groups.values():
+        for replica in self._found_corrupt:
             if replica.is_quarantined_for_corruption:
                 yield Damage(replica.name, "quarantined", quarantine_cause(replica.log))
             elif replica.corruption.unrepairable:
@@ -648,6 +656,7 @@ class Replicas(ReplicaListener):
     def _unname(self, replica: Replica) -> None:
         tp = replica.tp
         self.leading.pop(replica.group, None)
+        self._found_corrupt.pop(replica, None)
         self.activity.forget(replica)
         if tp is not None and self.by_name.get(tp) is replica:  # else another topic has the name by now
             del self.by_name[tp]

@@ -16,6 +16,7 @@ from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.confirmation import DormantReads, UnconfirmedLeaders
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.host import HAND_OVER_S
+from nebula.broker.replicas.replica_state import ReplicaState
 from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.broker.replicas.tail_reader import TailReader
 from nebula.levels import FOURTH, NEWEST
@@ -321,6 +322,14 @@ class LifeCycleTests(SynchronousTestCase):
             self.assertEqual(
                 ([each.state for each in self.replicas.damaged()], self.replicas.count_corrupt()), (states, len(states))
             )
+
+    def test_the_report_of_damage_skips_intact_replicas(self):
+        """If this failed, each health check would visit all partitions in one reactor turn."""
+        self.node.open(2)
+        self.replica.read_failed(CorruptLog("rot"))
+        visited = []
+        self.patch(ReplicaState, "is_quarantined_for_corruption", property(visited.append))
+        self.assertEqual((self.replicas.count_corrupt(), visited), (1, [self.replica]))
 
     def test_membership_changes_are_no_lag(self):
         """If this failed, a consumer at the end would seem to lag, or one before it would not."""
