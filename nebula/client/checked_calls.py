@@ -95,6 +95,10 @@ def _non_negative_span(name: str, value: Any) -> float:
     return span
 
 
+def _count_or_zero(name: str, value: Any) -> int:
+    return check_integer(name, value, 0)
+
+
 def _count(name: str, value: Any) -> int:
     return check_integer(name, value, 1)
 
@@ -173,6 +177,7 @@ CHECKS: dict[str, Check] = {
     "Mapping[PartitionName, Any]": check_offsets, "Mapping[TopicPartition, Sequence[int] | None]": _moves,
     "Mapping[str, Any]": check_mapping, "Mapping[str, str | None]": check_mapping,
     "Mapping[str, float | None]": check_mapping, "Span": _span, "AtLeastOne": _count, "Acks": _acks,
+    "AtLeastZero": _count_or_zero,
     "CodecName": _one_of("none", "gzip", "snappy", "lz4", "zstd"),
     "GroupProtocol": _one_of("classic", "consumer", "share"),
     "Isolation": _one_of("read_committed", "read_uncommitted"),

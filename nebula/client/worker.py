@@ -27,7 +27,7 @@ from nebula.client.core.feed import Feed, FeedOptions, GroupFeed
 from nebula.client.core.job_feed import QueueFeed
 from nebula.client.core.job_retries import JobRetries, NextAttempt
 from nebula.client.core.letter_topics import create_letter_topic
-from nebula.client.core.settings import AtLeastOne
+from nebula.client.core.settings import AtLeastOne, AtLeastZero
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.handler import AttemptHook, Handler, WorkerFault, in_new_context, traceback_of
 from nebula.client.host import ClientHost
@@ -115,8 +115,6 @@ def feed_options(given: Consume, options: FeedOptions, stop: Any) -> FeedOptions
         raise invalid_argument("stop", stop, "a threading.Event, an asyncio.Event or a Deferred")
     if given.protocol == "share" and order not in ("auto", None):
         raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
-    if options.prefetch < 0:
-        raise invalid_argument("prefetch", options.prefetch, "0 or more")
     if options.prefetch and given.protocol != "share":
         raise InvalidArgument("prefetch is for queues: add protocol='share', or omit it and set buffer")
     if order == "auto":
@@ -502,7 +500,7 @@ class WorkerMethods(SchemaMethods):
         max_pause: Duration | None = None,
         dead_letter_topic: str | None = None,
         buffer: AtLeastOne = BUFFER,
-        prefetch: int = 0,
+        prefetch: AtLeastZero = 0,
         stop: Any = None,
         stop_timeout: NonNegativeSpan = STOP_TIMEOUT_S,
         timeout: NonNegativeSpan | None = None,

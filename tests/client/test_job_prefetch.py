@@ -108,3 +108,5 @@ class PrefetchTests(QueueCase):
         for prefetch, protocol in ((-1, "share"), (1.5, "share"), ("10", "share"), (10, "classic")):
             running = self.client.run(print, "stars", group="g", protocol=protocol, prefetch=prefetch)
             self.assertIn("prefetch", str(self.failureResultOf(running, InvalidArgument).value))
+        running = self.client.run(print, "stars", group="g", protocol="share", prefetch=1 << 40)
+        self.assertIn("from 0 to", str(self.failureResultOf(running, InvalidArgument).value))

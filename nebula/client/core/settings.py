@@ -14,6 +14,8 @@ if TYPE_CHECKING:
 
 Span = float
 """A positive number of seconds."""
+AtLeastZero = int
+"""At least 0."""
 AtLeastOne = int
 """At least 1."""
 Acks = int
