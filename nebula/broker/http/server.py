@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import cache
 from importlib.resources import files
 from socket import gethostname
 from typing import Any
@@ -303,8 +304,8 @@ class HttpServer(NodeService):
         # Forms are not parsed: 4 MiB of tiny fields would take 12 s, before the sender is authenticated.
         site: QuietSite = QuietSite(self._root(), timeout=IDLE_S, reactor=reactor, parsePOSTFormSubmission=False)
         if rest is not None:
-            own_memory = RequestMemory(reactor, MemoryLimits().requests)
-            RestLeaf(rest, reactor, request_memory or (lambda: own_memory)).mount(site.resource)
+            request_memory = request_memory or cache(lambda: RequestMemory(reactor, MemoryLimits().requests))
+            RestLeaf(rest, reactor, request_memory).mount(site.resource)
         site.check, site.prove = check or site.check, prove or site.prove
         site.has_tls = has_tls
         site.origins = origins
