@@ -10,6 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.apis import produce
+from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
@@ -79,6 +80,11 @@ class WorkTests(Base):
         answer: Any = wire.decode_response(Api.Produce, 7, memoryview(leader.client.answers[-1]))[1]
         codes = [row["error_code"] for row in answer["responses"][0]["partition_responses"]]
         self.assertEqual(codes, [0] + [errors.NOT_ENOUGH_REPLICAS] * 2, "clients send these again")
+
+    def test_a_divided_request_has_the_same_limit(self) -> None:
+        """If this failed, a request above the commit budget would have all its records inspected in one turn."""
+        self.patch(CommitBudget, "max_request_bytes", 1)
+        self.test_many_batches_that_are_looked_at()
 
 
 class UnknownTopicTests(Base):

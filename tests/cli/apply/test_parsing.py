@@ -1,8 +1,10 @@
 """The files that `nebula apply` accepts, and the places and causes with which it refuses others."""
 
 import os
+import tomllib
 
 from nebula.cli.apply.declaration import DeclaredTopic
+from nebula.cli.apply.locations import toml_string
 from nebula.client import Acl
 from tests.cli.apply.files import ENVIRON, EXAMPLE, acl_entry, declare
 from tests.cli.fake_cluster import FakeClusterCase
@@ -102,3 +104,9 @@ class ParsingTests(FakeClusterCase):
             self.expect(2, f"apply {options}")
         self.expect(1, f"apply --export {path}", "is not overwritten")
         self.assertEqual((self.folder / "cluster.toml").read_text(), "mine")
+
+    def test_exported_strings_have_no_control_characters(self):
+        """If this failed, an export could send escape sequences to a terminal, or not be read again."""
+        text = "".join(map(chr, range(0xA0)))
+        self.assertTrue(toml_string(text).isprintable())
+        self.assertEqual(tomllib.loads(f"name = {toml_string(text)}"), {"name": text})
