@@ -16,6 +16,7 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
 from nebula.broker.replicas.activity import Activity
+from nebula.broker.replicas.damaged import DamagedReplicas
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
@@ -110,10 +111,7 @@ class Replicas(ReplicaListener):
         self.leading: dict[GroupID, TopicPartition] = {}
         """The partitions that are led here."""
         self._checkpoints = LogCheckpoints(self.groups, drain)
-        self._closed: dict[GroupID, Damage] = {}
-        """Replicas that could not be opened or were stopped, with the reason that was logged."""
-        self._found_corrupt: dict[Replica, None] = {}
-        """Open replicas that are corrupt, or have been. Health checks visit only these."""
+        self._damaged = DamagedReplicas(repairs)
         self.without_room: set[GroupID] = set()
         """Replicas that could not be opened because the disk was full. `AssignedReplicas.resume` opens them later."""
         self._newest: GroupID = 0
@@ -197,9 +195,7 @@ class Replicas(ReplicaListener):
             self._repair_unopened(group, name, log)
             raise
         self.groups[group] = self.active[group] = replica
-        self._closed.pop(group, None)
-        if replica.is_quarantined_for_corruption:
-            self.found_corrupt(replica)
+        self._damaged.opened(replica)
         self._newest = max(self._newest, group)
         self._early.forget_before(group)
         if tp is not None:
@@ -247,8 +243,8 @@ class Replicas(ReplicaListener):
         except (NebulaError, OSError) as error:
             if is_full(error):
                 self._wait_for_space(group, name, error)
-            elif self._closed.get(group) != (damage := Damage(name, "closed", str(error))):
-                self._closed[group] = damage
+            elif self._damaged.closed.get(group) != (damage := Damage(name, "closed", str(error))):
+                self._damaged.closed[group] = damage
                 self.log.critical(
                     "NEB-1304 {name}: this replica cannot be opened: {error}. {next}",
                     name=name,
@@ -331,7 +327,7 @@ class Replicas(ReplicaListener):
         if self._repairs is not None:
             self._repairs.forget(group)
         replica = self.groups.pop(group, None)
-        self._closed.pop(group, None)
+        self._damaged.closed.pop(group, None)
         self.without_room.discard(group)
         has_requests = replica is not None and replica.leads and replica.commit < replica.end
         if replica is not None:
@@ -514,7 +510,7 @@ class Replicas(ReplicaListener):
 
     def found_corrupt(self, replica: Replica) -> None:
         if self.has(replica):
-            self._found_corrupt[replica] = None
+            self._damaged.open[replica] = None
 
     def rested(self, replica: Replica) -> None:
         self.active.pop(replica.group, None)
@@ -536,13 +532,7 @@ class Replicas(ReplicaListener):
 
     def damaged(self) -> Iterator[Damage]:
         """The replicas that are closed, corrupt or being repaired."""
-        for group, damage in self._closed.items():
-            yield damage._replace(state="repairing") if self._repairs is not None and group in self._repairs else damage
-        for replica in self._found_corrupt:
-            if replica.is_quarantined_for_corruption:
-                yield Damage(replica.name, "quarantined", quarantine_cause(replica.log))
-            elif replica.corruption.unrepairable:
-                yield Damage(replica.name, "only copy", replica.corruption.unrepairable)
+        return iter(self._damaged)
 
     def count_corrupt(self) -> int:
         """The number of `damaged` replicas."""
@@ -643,7 +633,7 @@ class Replicas(ReplicaListener):
         self.groups.pop(replica.group, None)
         self.active.pop(replica.group, None)
         self._unname(replica)
-        self._closed[replica.group] = Damage(replica.name, "closed", str(error))
+        self._damaged.closed[replica.group] = Damage(replica.name, "closed", str(error))
         if isinstance(error, CorruptLog):
             self._drain.retry_if_disk_full(replica.log.note_corruption)  # only now is its end final
         self._drain.retry_if_disk_full(replica.log.finish_truncation)
@@ -656,7 +646,7 @@ class Replicas(ReplicaListener):
     def _unname(self, replica: Replica) -> None:
         tp = replica.tp
         self.leading.pop(replica.group, None)
-        self._found_corrupt.pop(replica, None)
+        self._damaged.open.pop(replica, None)
         self.activity.forget(replica)
         if tp is not None and self.by_name.get(tp) is replica:  # else another topic has the name by now
             del self.by_name[tp]
