@@ -46,7 +46,7 @@ class ClusterFailed(NebulaError):
     code = "NEB-9001"
 
 
-SURPRISE = re.compile(r"Traceback \(most recent call last\)|Unhandled|Unable to format event")
+SURPRISE = re.compile(r"Traceback \(most recent call last\)|Unhandled")
 BASES = [first + step for first in (21001, 25001, 17001, 13001, 9001) for step in range(0, 1000, 10)]
 """No two bases share a port, so a cluster that is being restarted keeps all of its own.
 All are below the ports that the system gives to outgoing connections."""
@@ -413,7 +413,7 @@ class ProcessCluster:
         shutil.rmtree(self.data_dir(name))
 
     def surprises(self) -> list[str]:
-        """Lines of the nodes' logs with a traceback, or with an event that could not be formatted."""
+        """Lines of the nodes' logs with a traceback: unexpected errors."""
         logs = [(name, self.log(name)) for name in self.names if name in self.processes]
         return [f"{name}: {line}" for name, log in logs for line in log.splitlines() if SURPRISE.search(line)]
 

@@ -1,11 +1,17 @@
-"""Makes a test fail if its process logs an event that cannot be formatted. `ProcessCluster` checks its nodes' logs."""
+"""Makes a test fail if its process, or a node of a `ProcessCluster`, logs an event that cannot be formatted."""
 
 import logging
+import re
 
 from twisted.logger import Logger, formatEvent, globalLogPublisher
 from twisted.python.failure import Failure
 
+from nebula.testing import processes
+
 log = Logger()
+
+RELEASED_SURPRISE = processes.SURPRISE
+"""The log lines on which `ProcessCluster.close` fails in users' tests."""
 
 
 class UnformattableEvent(Exception):
@@ -13,7 +19,7 @@ class UnformattableEvent(Exception):
 
 
 def fail_on_unformattable_events() -> None:
-    """Check the events of `twisted.logger` and of `logging`."""
+    """Check the events of `twisted.logger` and of `logging`, and the logs of nodes."""
     create_record = logging.getLogRecordFactory()
 
     def create_checked_record(*arguments, **keywords):
@@ -27,6 +33,7 @@ def fail_on_unformattable_events() -> None:
 
     logging.setLogRecordFactory(create_checked_record)
     globalLogPublisher.addObserver(_check_event)
+    processes.SURPRISE = re.compile(f"{RELEASED_SURPRISE.pattern}|Unable to format event")
 
 
 def _check_event(event) -> None:

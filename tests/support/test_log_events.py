@@ -6,7 +6,7 @@ from twisted.logger import Logger, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import SURPRISE
-from tests.support.log_events import UnformattableEvent
+from tests.support.log_events import RELEASED_SURPRISE, UnformattableEvent
 
 TIER = "quick"
 
@@ -28,3 +28,8 @@ class LogEventTests(SynchronousTestCase):
     def test_logs_of_real_nodes(self):
         """If this failed, `ProcessCluster` would overlook the text that Twisted writes for such an event."""
         self.assertRegex(formatEvent({"log_format": "{absent}"}), SURPRISE)
+
+    def test_clusters_of_users(self):
+        """If this failed, a user's test that passed with 0.5.0 would fail because of a garbled line in a node's log."""
+        self.assertNotRegex(formatEvent({"log_format": "{absent}"}), RELEASED_SURPRISE)
+        self.assertRegex("Traceback (most recent call last):", RELEASED_SURPRISE)
