@@ -72,6 +72,21 @@ class ShareGroupTests(SynchronousTestCase):
         """Records that nobody has accepted."""
         return sum(log.end - self.server.shares[place].start for place, log in self.world.logs.items())
 
+    def test_a_topic_that_is_created_later(self) -> None:
+        """If this failed, a worker would wait two heartbeat intervals for a new topic, or keep asking for it."""
+        beat = self.server._beat
+        self.patch(self.server, "_beat", lambda body: beat(body) | {"heartbeat_interval_ms": 5000})
+        core = self.world.core
+        self.world.call(core.consumer(["moons", "stars"], core.deadline(None), Consume(group="g", protocol="share")))
+
+        def subscriptions_after(seconds: float) -> int:
+            self.world.run(seconds)
+            return sum(bool(body.get("subscribed_topic_names")) for _api, body in self.server.calls)
+
+        self.assertEqual(subscriptions_after(2), 1)
+        self.world.topic("moons", 1)
+        self.assertEqual([subscriptions_after(0.6), subscriptions_after(10)], [2, 2])
+
     def test_a_timeout_that_proves_nothing(self) -> None:
         """If this failed, a loop would end quietly while records wait, or warn although it has read them all."""
         core, warnings = self.world.core, self.world.log

@@ -106,6 +106,10 @@ class CoordinatedMembership:
         if topic not in self.topics:
             self.topics, self._whole = sorted([*self.topics, topic]), True
 
+    def repeat_subscription(self) -> None:
+        """Send the subscription with the next heartbeat, also if another heartbeat is in flight."""
+        self.topics, self._whole = [*self.topics], True  # `beat` compares the lists by identity
+
     async def beat(self, owned: Iterable[IdentifiedPartition] | None) -> frozenset[IdentifiedPartition] | None:
         """Send a heartbeat, which joins the group if necessary. Returns the new assignment, or None if it is unchanged.
 
