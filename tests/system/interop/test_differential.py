@@ -4,7 +4,7 @@ but for what is listed with a reason."""
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -69,7 +69,13 @@ class DifferentialTests(SynchronousTestCase):
         self.nebula.start()
         self.answers: dict[Any, Answers] = {}
 
-    def ask(self, address: tuple[str, int], case: Case, left_out: set[str] = DIFFERS) -> Any:
+    def ask(
+        self,
+        address: tuple[str, int],
+        case: Case,
+        left_out: set[str] = DIFFERS,
+        until: Callable[[Any], object] | None = None,
+    ) -> Any:
         name, api, version, body = case
         answers = self.answers.setdefault(address, {})
         if callable(body):
@@ -83,7 +89,7 @@ class DifferentialTests(SynchronousTestCase):
                     return "no answer"
                 except ConnectionError:
                     return "the connection was closed"
-            if not {14, 15, 16, 51} & set(codes(answer)):
+            if not {14, 15, 16, 51} & set(codes(answer)) and (until is None or until(answer)):
                 return answer
             time.sleep(0.1)  # a coordinator that loads, or still ends a transaction, says so, and clients ask again
         return answer
@@ -99,8 +105,9 @@ class DifferentialTests(SynchronousTestCase):
             accepted |= table.ACCEPTED
             left_out = (DIFFERS - getattr(table, "COMPARED", set())) | getattr(table, "IGNORED", set())
             for case in table.cases():
-                right = self.ask(self.judge.address, case, left_out)
-                ours = self.ask(self.nebula.client_address("n1"), case, left_out)
+                until = getattr(table, "UNTIL", {}).get(case[0])
+                right = self.ask(self.judge.address, case, left_out, until)
+                ours = self.ask(self.nebula.client_address("n1"), case, left_out, until)
                 if right != ours:
                     found[case[0]] = f"\n  Kafka:  {right}\n  Nebula: {ours}"
         unexpected = "".join(f"\n{name}{text}" for name, text in found.items() if name not in accepted)

@@ -3,6 +3,7 @@
 A module has `cases()`, which yields (name, API key, version, body); `ACCEPTED`, name -> the row of
 `nebula.wire.differences` that says why Nebula answers something else; and may have `COMPARED`, names of fields that are
 compared here although `DIFFERS` leaves them out elsewhere, and `IGNORED`, names of fields that are left out only here.
+It may also have `UNTIL`, name -> a condition on the response; that request is repeated until the condition holds.
 """
 
 from __future__ import annotations

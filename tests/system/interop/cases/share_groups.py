@@ -11,6 +11,9 @@ from tests.support.apis import Api
 from tests.system.interop.cases.base import Case, batch, produce, topic
 
 ACCEPTED: dict[str, str] = {"share: join": "waiting"}
+UNTIL = {"share: initialized": lambda response: response["groups"][0]["topics"]}
+"""Kafka initializes the share state in the background, after it has answered the join (`persisterInitialize` of its
+GroupCoordinatorService). If that ended after DeleteShareGroupOffsets, the group would have the topic again."""
 BRIEF: dict[str, Any] = {
     "group_id": "queue", "member_id": "m", "member_epoch": 0, "rack_id": None, "subscribed_topic_names": None
 }  # fmt: skip
@@ -39,6 +42,7 @@ def cases() -> Iterator[Case]:
     yield beat("an epoch below all", member_epoch=-2)
     yield beat("no such group", member_epoch=4)
     yield beat("join", **WHOLE)
+    yield "share: initialized", Api.DescribeShareGroupOffsets, 0, {"groups": [{"group_id": "queue", "topics": None}]}
     yield beat("an epoch too high", member_epoch=9)
     yield beat("unknown member", member_id="x", member_epoch=1)
 
