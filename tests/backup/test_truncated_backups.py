@@ -13,6 +13,7 @@ from nebula.backup.making import choose_catalog
 from nebula.levels import THIRD
 from nebula.records.batch import walk
 from tests.backup.test_backup import BackupCase, Interrupted, back_up, put_back, records, unheard
+from tests.cli.running import nebula
 from tests.system.upgrades.releases import RELEASES, run
 from tests.testing.storm.test_storms import SCRIPT
 
@@ -104,4 +105,15 @@ class TruncatedChunkTests(BackupCase):
             name = f"orders-{release.commit}"
             run(release, SCRIPT, "backup", "check", self.place.path)
             run(release, SCRIPT, "backup", "restore", self.place.path, "-t", f"orders={name}", "-b", self.new.bootstrap)
+            self.assertEqual(records(self.other, name), records(self.client, "orders"))
+
+    def test_backups_of_every_release(self) -> None:
+        """If this failed, a backup that a release has made would count as truncated, or be restored in part."""
+        self.write()
+        for release in (each for each in RELEASES if each.level >= THIRD):
+            name, path = f"orders-{release.commit}", self.mktemp()
+            run(release, SCRIPT, "backup", "create", path, "-b", self.old.bootstrap)
+            for words in (("check", path), ("restore", path, "-t", f"orders={name}", "-b", self.new.bootstrap)):
+                done = nebula("backup", *words)
+                self.assertEqual(done.code, 0, (release, done.err))
             self.assertEqual(records(self.other, name), records(self.client, "orders"))

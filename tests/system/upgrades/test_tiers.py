@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
-from nebula.levels import TIER_METADATA, TIERS
+from nebula.levels import SEVENTH, TIER_METADATA, TIERS
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
@@ -28,6 +28,7 @@ TIERED = {
 class TierUpgradeTests(SynchronousTestCase):
     def start(self, release: Release) -> None:
         """Start a node of a release, which moves a record to a new bucket."""
+        self.release = release
         self.server = shared_server()
         self.url = self.server.new_url()
         self.store = self.server.open(self.url)
@@ -65,7 +66,8 @@ class TierUpgradeTests(SynchronousTestCase):
         """Finalize the upgrade, and check that uploads continue and leave the earlier objects unchanged."""
         before = self.store.list("tiers")
         self.assertEqual(nebula("upgrade", "--yes", "-b", self.cluster.bootstrap).code, 0)
-        self.assertIn("`nebula tier grace 1d -b ", nebula("doctor", "-b", self.cluster.bootstrap).out)
+        advice = nebula("doctor", "-b", self.cluster.bootstrap).out
+        self.assertEqual("`nebula tier grace 1d -b " in advice, self.release.level < SEVENTH, advice)
         self.metadata()
         self.archive()
         self.assertEqual(self.store.list("tiers")[: len(before)], before)
@@ -97,7 +99,13 @@ class TierUpgradeTests(SynchronousTestCase):
     def test_the_id_object_and_description_are_kept(self) -> None:
         """If this failed, the checkout would refuse a bucket of 0.4.0,
         or write what 0.4.0 cannot use after a rollback."""
-        release = next(each for each in RELEASES if each.level == TIER_METADATA)
+        self.upgrade_with_rollback(next(each for each in RELEASES if each.level == TIER_METADATA))
+
+    def test_a_bucket_of_the_latest_release(self) -> None:
+        """If this failed, the checkout and the latest release could not continue or restore each other's buckets."""
+        self.upgrade_with_rollback(RELEASES[-1])
+
+    def upgrade_with_rollback(self, release: Release) -> None:
         self.start(release)
         metadata = self.metadata()
         self.assert_restorable(None)
