@@ -90,6 +90,17 @@ class FetchTests(ApiTestCase):
         self.assertGreater(len(values(self.wait(replay), "records")[0]), 200_000)
         self.assertEqual(memory.used, 0)
 
+    def test_a_consumer_that_asks_for_more_than_the_limit(self):
+        """If this failed, `max_memory` would stop a consumer at a large batch, or slow one with a high minimum."""
+        for _ in range(2):
+            self.assert_ok(self.wait(self.send_batch(build_batch([(None, bytes(100_000), (), 1000)]))))
+        self.node.server.response_memory.limit = 2 * SMALL_BYTES
+        request = fetch_body(0) | {"min_bytes": 50 * MIB, "max_wait_ms": 60_000}
+        before = self.node.clock.seconds()
+        (records,) = values(self.ask("Fetch", 11, **request), "records")
+        self.assertEqual(len(records) // 100_000, 1)
+        self.assertLess(self.node.clock.seconds() - before, 1)
+
 
 class SocketTests(SocketCase):
     def fetch(self, client, offset):
