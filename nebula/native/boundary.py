@@ -147,6 +147,19 @@ class PartitionProgress(NamedTuple):
     fetched_bytes: int
 
 
+class PartitionCounters(NamedTuple):
+    """The part of the next `PartitionProgress` that monitoring shows."""
+
+    end_offset: Offset
+    commit: Offset
+    nbytes: int
+    newest_ms: int
+    replies: list[tuple[int, Offset, int]]
+    produced: tuple[int, int, int]
+    fetched: tuple[int, int, int]
+    """Requests, records and bytes."""
+
+
 # ── transactions ────────────────────────────────────────────────────────────────────────────────────────────────────
 
 

@@ -148,7 +148,7 @@ class HealthChecks:
         """Note the open transactions of all local replicas."""
         now_ms, found = self._clock.wall_ms(), list[OngoingTransaction]()
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock):
-            if (tp := replica.tp) is not None:
+            if (tp := replica.tp) is not None and replica.had_open_transactions:
                 found += [OngoingTransaction(tp, *each) for each in replica.producers.state.transactions.open.items()]
         self._open = {each: self._open.get(each, now_ms) for each in found}
 

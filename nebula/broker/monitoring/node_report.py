@@ -19,7 +19,6 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.replicas.rounds import visit_cost_us
 from nebula.model import GroupID, Offset, Term
 
 REPORT_CACHE_S = 0.5
@@ -27,7 +26,7 @@ REPORT_CACHE_S = 0.5
 MULTIPART_CACHE_S = 2.0
 """Seconds for which a scan is reused during a long report. With a scan for each part, a busy node would never finish.
 """
-PART_ROWS = 100
+PART_ROWS = 50
 """The replicas, groups and events in one part of a report. The requester needs about a millisecond for each kind.
 The last part has all remaining events, because a node that emits many would otherwise never finish."""
 LATE_S, LATE_PART_ROWS = 1.5, 1000
@@ -43,23 +42,22 @@ MAX_EVENTS = 1000
 
 
 def row_of(replica: Replica) -> ReplicaRow:
-    members, leader = replica.members, replica.leader
-    end = replica.end.offset
+    members, leader, statistics = replica.members, replica.leader, replica.statistics()
     return ReplicaRow(
         replica.group,
         members.role,
         replica.term,
         leader.node if leader is not None else "",
-        end,
-        replica.commit.offset,
-        replica.log_start,
-        replica.log.size_bytes,
-        (replica.produced.records, replica.produced.bytes),
-        (replica.fetched.records, replica.fetched.bytes),
-        tuple(voter.node for voter in members.voters),
-        tuple((voter.node, end - lag) for voter, lag in members.lags().items()),
-        replica.log.quarantine is None and not replica.stopped,
-        replica.log.newest_ms,
+        statistics.end,
+        statistics.commit,
+        statistics.log_start,
+        statistics.size_bytes,
+        (statistics.produced.records, statistics.produced.bytes),
+        (statistics.fetched.records, statistics.fetched.bytes),
+        tuple([voter.node for voter in members.voters]),
+        tuple([(voter.node, min(match, statistics.end)) for voter, match in statistics.matches.items()]),
+        not (statistics.is_quarantined or replica.stopped),
+        statistics.newest_ms,
     )
 
 
@@ -146,8 +144,7 @@ class NodeReporter:
             replica = replicas.get(group)
             if replica is None:
                 continue
-            pace.spend(visit_cost_us(replica, 0))
-            if replica.dormant:
+            if replica.dormant and replica.take_progress is None:
                 lag = sum(replica.members.lags().values())  # a follower's acknowledgement wakes no steady group
                 dormant[group] = fingerprint = (
                     replica.fetched.requests,
@@ -172,11 +169,7 @@ class NodeReporter:
         self._group_rows.retain(found)
         if self._replica_rows.purge_tombstones() | self._group_rows.purge_tombstones():
             self.session_id = uuid.uuid4().hex[:12]  # all requesters get a full report
-        if pace.spend(len(replicas)):  # the health checks read a flag of each replica
-            await pace.rest()
         self._scanned_gauges = self._gauges()
-        if pace.spend(len(replicas)):
-            await pace.rest()
         self._scan_number += 1
         self._scanned_at = self._reactor.seconds()
 

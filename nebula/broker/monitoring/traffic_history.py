@@ -54,8 +54,9 @@ class TrafficHistory:
         published = read = 0
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock):
             if replica.tp is not None and replica.tp.topic not in INTERNAL:
-                published += replica.produced.records
-                read += replica.fetched.records
+                statistics = replica.statistics()
+                published += statistics.produced.records
+                read += statistics.fetched.records
         self._note(now, published, read, list(self._acks.counts))
 
     def _note(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:

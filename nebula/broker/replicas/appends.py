@@ -209,6 +209,12 @@ class ReplicaProducers:
         transactions = self.state.transactions
         return max(transactions.first_unstable(high), min(self._log.log_start, high)) if transactions else high
 
+    def needs_expiry(self, now: float, after: float) -> bool:
+        """Return whether `expire` may change anything."""
+        marks = self._marks
+        is_due = not marks or now - marks[0][0] >= after or now - marks[-1][0] >= after / MARKS
+        return is_due or bool(self.state.transactions)
+
     def expire(self, now: float, after: float, high: Offset = 0) -> None:
         """Forget the producers that sent nothing for `after` seconds,
         and the transaction state that the high watermark has made final.

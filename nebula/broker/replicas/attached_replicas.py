@@ -27,6 +27,7 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.requested_markers import RequestedMarkers
+from nebula.broker.replicas.statistics import UnreportedCounters
 from nebula.cluster.configs import allows_shortcut
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.model import GroupID, InvariantBroken, Offset, Position, Term, Voter
@@ -36,6 +37,7 @@ from nebula.native.boundary import (
     Attachment,
     BatchLimits,
     MarkerResult,
+    PartitionCounters,
     PartitionProgress,
     PeerState,
     ReadableLog,
@@ -58,7 +60,7 @@ MAX_ATTACHED_AT_ONCE = 64
 REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
 """Stale replicas that nobody uses are refreshed too: in each interval while they are few,
 and otherwise at the maximum age. That keeps their sync marks, checkpoints and activity current."""
-MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 8, 0.002
+MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 4, 0.002
 """If more are due together, the others follow after a pause."""
 
 
@@ -184,7 +186,8 @@ class AttachedReplicas:
         """Have the drain sync the deferred batches of a replica that was just detached."""
         replica = attached.replica
         replica.track_active_segment()  # the frame that is being written may have them
-        self._drain.written(replica, replica.log.end(), 0, attached.cuts)
+        nbytes = sum([row.size - start for _file, row, start in replica.log.chain.unsynced_ranges()])
+        self._drain.written(replica, replica.log.end(), nbytes, attached.cuts)
         self._drain.soon()
 
     def submit(self, replica: Replica) -> bool:
@@ -420,6 +423,13 @@ class AttachedReplicas:
         """The commit and the size of the active segment as the fast path has them;
         None unless the replica is attached."""
         return self._extension.peek_progress(self._handle, replica.group) if replica.group in self.attached else None
+
+    def peek_counters(self, replica: Replica) -> UnreportedCounters | None:
+        """The counters that the next refresh would bring; None unless the replica is attached."""
+        attached = self.attached.get(replica.group)
+        if attached is None:
+            return None
+        return PartitionCounters._make(self._extension.peek_counters(self._handle, replica.group)), attached.followers
 
     def refresh_urgent(self, groups: Iterable[GroupID]) -> None:
         for group in groups:

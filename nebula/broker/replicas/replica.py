@@ -27,6 +27,7 @@ from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
+from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, statistics_of
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
 from nebula.cluster.topics import INTERNAL, Topic
@@ -233,6 +234,14 @@ class Replica(ReplicaState):
         if self.take_progress is None or fast_path is None or self.short:
             return None
         return fast_path.peek(self)
+
+    def statistics(self) -> ReplicaStatistics:
+        """Return the current figures for monitoring. An attached replica needs no refresh for that."""
+        fast_path = self._drain.fast_path if self.take_progress is not None else None
+        unreported = fast_path.peek_counters(self) if fast_path is not None else None
+        if unreported is None:
+            self.refresh()
+        return statistics_of(self._raft, self._log, self._produced, self._fetched, unreported or NOTHING_UNREPORTED)
 
     def peek_high_watermark(self) -> Offset:
         """A leader's `high_watermark`, without a refresh."""

@@ -116,19 +116,13 @@ class ReplicaState:
 
     @property
     def produced(self) -> Traffic:
-        self._refresh_traffic()
+        self.refresh()
         return self._produced
 
     @property
     def fetched(self) -> Traffic:
-        self._refresh_traffic()
+        self.refresh()
         return self._fetched
-
-    def _refresh_traffic(self) -> None:
-        """Refresh only a leader: the fast path serves no client of a follower,
-        so sums over all replicas leave those alone."""
-        if self._raft.lead is not None:
-            self.refresh()
 
     @property
     def is_quarantined_for_corruption(self) -> bool:
@@ -177,6 +171,15 @@ class ReplicaState:
     def had_open_transactions(self) -> bool:
         """Whether a transaction was open, or its marker not known to be committed, at the latest refresh."""
         return self._producers.state.transactions.first_undecided(OFFSETS.stop) < OFFSETS.stop
+
+    def expire_producers(self, now: float, after: float) -> int:
+        """See `ReplicaProducers.expire`. Return the memory of the remaining producers in bytes.
+        That needs a refresh only if there is work to do."""
+        if not self._producers.state:
+            return 0
+        if self._producers.needs_expiry(now, after):
+            self.producers.expire(now, after, self.high_watermark)
+        return self._producers.state.size
 
     def count_fetched(self, records: int, nbytes: int) -> None:
         """Add to `fetched`, without a refresh."""

@@ -15,14 +15,7 @@ SLICE_US, PAUSE_S = 800, 0.005
 """The estimated work of one slice of `visit_slowly`, and the pause after it. A write needs several turns of three
 nodes, and would meet a slice in each of them if there were no pauses."""
 MAX_SLICE_S = 0.001
-"""A slice also ends by the clock, because a slow CPU takes several times the estimate."""
-REFRESH_US = 80
-"""The work of taking a replica's progress from the fast path, with cold CPU caches."""
-
-
-def visit_cost_us(replica: Replica, own_us: int) -> int:
-    """Estimate the work of a visit that reads the replica's state, and takes `own_us` beside that."""
-    return own_us + (REFRESH_US if replica.take_progress is not None else 0)
+"""A slice also ends by the clock, because a refresh or a slow CPU takes many times the estimate."""
 
 
 async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 4) -> AsyncIterator[Replica]:
@@ -33,7 +26,7 @@ async def visit_slowly(replicas: Iterable[Replica], clock: Clock, own_us: int = 
             await pause_for_own_turn(clock, PAUSE_S)
             left, began = SLICE_US, clock.seconds()
         if not replica.stopped:
-            left -= visit_cost_us(replica, own_us)
+            left -= own_us
             yield replica
 
 

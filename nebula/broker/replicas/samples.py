@@ -33,17 +33,20 @@ class ReplicaSamples(ReplicaListener):
     def samples(self) -> Iterator[Sample]:
         traffic: dict[str, tuple[Traffic, Traffic]] = defaultdict(lambda: (Traffic(), Traffic()))
         for _group, replica in sorted(self._replicas.groups.items()):
-            name = replica.name
+            name, statistics = replica.name, replica.statistics()
             if replica.tp is not None:  # added here, because the collector rests only between two samples
-                for total, own in zip(traffic[replica.tp.topic], (replica.produced, replica.fetched), strict=True):
+                for total, own in zip(
+                    traffic[replica.tp.topic], (statistics.produced, statistics.fetched), strict=True
+                ):
                     total.add(own.records, own.bytes, own.requests)
             yield "nebula_raft_term", (name,), replica.term
             yield "nebula_raft_role", (name,), ROLES.index(replica.members.role)
-            yield "nebula_raft_commit_offset", (name,), replica.commit.offset
+            yield "nebula_raft_commit_offset", (name,), statistics.commit
             yield "nebula_raft_elections", (name,), self._elections[name]
-            yield "nebula_log_bytes", (name,), replica.log.size_bytes
+            yield "nebula_log_bytes", (name,), statistics.size_bytes
             lags: dict[str, int] = {}
-            for voter, lag in replica.members.lags().items():  # a node with a new disk is there twice until it votes
+            for voter, match in statistics.matches.items():  # a node with a new disk is there twice until it votes
+                lag = max(0, statistics.end - match)
                 lags[voter.node] = min(lag, lags.get(voter.node, lag))
             for node, lag in lags.items():
                 yield "nebula_raft_match_lag", (name, node), lag

@@ -101,9 +101,8 @@ class ProducerExpiry:
         sizes, began = dict[Replica, int](), self._clock.seconds()
         try:
             async for replica in visit_slowly(partitions, self._clock):
-                if replica.producers.state:
-                    replica.producers.expire(now + self._clock.seconds() - began, after, replica.high_watermark)
-                    sizes[replica] = replica.producers.state.size
+                if size := replica.expire_producers(now + self._clock.seconds() - began, after):
+                    sizes[replica] = size
             if sum(sizes.values()) > MAX_BYTES:
                 max_bytes = _level(sizes.values(), MAX_BYTES)
                 async for replica in visit_slowly(sizes, self._clock):

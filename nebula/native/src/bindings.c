@@ -228,6 +228,13 @@ PYTHON_FUNCTION(peek_progress) {
     return Py_BuildValue("(LL)", (long long)partition->commit, (long long)partition->segment.size);
 }
 
+/* peek_counters(fast_path, group) returns a PartitionCounters, and takes nothing. */
+PYTHON_FUNCTION(peek_counters) {
+    FastPath *fp = fast_path_argument("peek_counters", args, nargs, 2);
+    Partition *partition = partition_argument(fp, args);
+    return partition ? partition_counters(partition) : none_or_exception();
+}
+
 /* add_connection(fast_path, ConnectionSetup). It is not writable at first. */
 PYTHON_FUNCTION(add_connection) {
     FastPath *fp = fast_path_argument("add_connection", args, nargs, 2);

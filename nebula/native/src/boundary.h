@@ -76,6 +76,15 @@
     X(int64_t, fetched_records)       \
     X(int64_t, fetched_bytes)
 
+#define PartitionCounters_FIELDS(X) \
+    X(int64_t, end_offset)          \
+    X(int64_t, commit)              \
+    X(int64_t, nbytes)              \
+    X(int64_t, newest_ms)           \
+    X(PyObject *, replies)          \
+    X(PyObject *, produced)         \
+    X(PyObject *, fetched)
+
 #define TransactionPermit_FIELDS(X) \
     X(PyObject *, name)             \
     X(int64_t, epoch)               \
@@ -245,6 +254,7 @@
     X(Submission)          \
     X(ReadableLog)         \
     X(PartitionProgress)   \
+    X(PartitionCounters)   \
     X(TransactionPermit)   \
     X(PermitRequest)       \
     X(UnstableTransaction) \

@@ -388,6 +388,8 @@ void partition_acknowledge(FastPath *fp, Partition *partition, int64_t offset);
 /* Returns the groups of a list of partitions, and empties it. */
 PyObject *take_groups(Partitions *partitions);
 PyObject *partition_take_progress(Partition *partition);
+/* Returns a PartitionCounters. */
+PyObject *partition_counters(const Partition *partition);
 /* Looks up a topic by the name or id in a request. Returns false if it is not granted, or with an exception. */
 bool find_grant(PyObject *grants, struct iovec name, bool by_id, TopicGrant *grant);
 /* The group of a granted topic's partition; -1 if there is none. */
@@ -509,6 +511,7 @@ PYTHON_FUNCTION(set_readable);
 PYTHON_FUNCTION(set_unreadable);
 PYTHON_FUNCTION(take_progress);
 PYTHON_FUNCTION(peek_progress);
+PYTHON_FUNCTION(peek_counters);
 PYTHON_FUNCTION(add_connection);
 PYTHON_FUNCTION(set_writable);
 PYTHON_FUNCTION(resume);

@@ -22,6 +22,7 @@ static PyMethodDef methods[] = {
     METHOD(set_unreadable),
     METHOD(take_progress),
     METHOD(peek_progress),
+    METHOD(peek_counters),
     METHOD(add_connection),
     METHOD(set_writable),
     METHOD(resume),

@@ -231,15 +231,17 @@ PyObject *take_groups(Partitions *partitions) {
     return groups;
 }
 
-static PyObject *take_replies(Partition *partition) {
+static PyObject *new_triple(int64_t first, int64_t second, int64_t third) {
+    return Py_BuildValue("(LLL)", (long long)first, (long long)second, (long long)third);
+}
+
+static PyObject *list_replies(const Partition *partition) {
     PyObject *replies = PyList_New(0);
     for (int i = 0; i < partition->peer_count; i++) {
-        Peer *peer = &partition->peers[i];
+        const Peer *peer = &partition->peers[i];
         if (peer->has_replied) {
-            append_new(replies, Py_BuildValue("(LLL)", (long long)peer->state.sender, (long long)peer->state.match,
-                                              (long long)peer->state.round));
+            append_new(replies, new_triple(peer->state.sender, peer->state.match, peer->state.round));
         }
-        peer->has_replied = false;
     }
     return replies;
 }
@@ -248,10 +250,22 @@ static PyObject *list_marks(const Unreported *unreported) {
     PyObject *marks = PyList_New(0);
     for (size_t i = 0; i < unreported->marks.count; i++) {
         IndexMark mark = unreported->marks.items[i];
-        append_new(marks,
-                   Py_BuildValue("(LLL)", (long long)mark.position, (long long)mark.offset, (long long)mark.newest_ms));
+        append_new(marks, new_triple(mark.position, mark.offset, mark.newest_ms));
     }
     return marks;
+}
+
+PyObject *partition_counters(const Partition *partition) {
+    const Unreported *unreported = &partition->unreported;
+    return pack_PartitionCounters((PartitionCounters){
+        .end_offset = partition->segment.end_offset,
+        .commit = partition->commit,
+        .nbytes = unreported->nbytes,
+        .newest_ms = partition->newest_ms,
+        .replies = list_replies(partition),
+        .produced = new_triple(unreported->produced_batches, unreported->produced_records, unreported->produced_bytes),
+        .fetched = new_triple(unreported->fetches, unreported->fetched_records, unreported->fetched_bytes),
+    });
 }
 
 PyObject *partition_take_progress(Partition *partition) {
@@ -272,7 +286,7 @@ PyObject *partition_take_progress(Partition *partition) {
         .persisted = partition->persisted,
         .is_deferred = deferred_reaches_end(partition),
         .commit = partition->commit,
-        .replies = take_replies(partition),
+        .replies = list_replies(partition),
         .write_errno = taken.write_errno,
         .unwritten = taken.unwritten ? taken.unwritten : new_reference(Py_None),
         .produced_batches = taken.produced_batches,
@@ -282,6 +296,9 @@ PyObject *partition_take_progress(Partition *partition) {
         .fetched_records = taken.fetched_records,
         .fetched_bytes = taken.fetched_bytes,
     });
+    for (int i = 0; i < partition->peer_count; i++) {
+        partition->peers[i].has_replied = false;
+    }
     free(taken.marks.items);
     free(taken.transaction_events.data);
     free(taken.awaited_markers.items);

@@ -23,7 +23,7 @@ class FigureTests(SynchronousTestCase):
         history = TrafficHistory(Mock(by_name=dict(enumerate(replicas))), Mock(counts=[]), Clock(), lambda: self.now)
         for self.now, records in ((10, 50), (10, 50), (30, 0)):
             for each in replicas:
-                each.produced.records, each.fetched.records = records, 2 * records
+                each.statistics().produced.records, each.statistics().fetched.records = records, 2 * records
             history.take_sample()
         self.assertEqual(history.since(1), [(3, 0, 0, None)])
         self.assertEqual(

@@ -39,7 +39,7 @@ class TroubleTests(SynchronousTestCase):
         self.replica = SimpleNamespace(
             tp=TopicPartition("bills", 0),
             stopped=False,
-            take_progress=None,
+            had_open_transactions=True,
             serving=False,
             producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open)),
         )

@@ -26,6 +26,7 @@ from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.authorities import sign
 from tests.support.simulator.broker import ManualBroker
+from tests.support.simulator.host import ManualHost
 
 TIER = "quick"
 
@@ -313,13 +314,14 @@ class NodeReportTests(SynchronousTestCase):
             clock.advance(delay)
             news.apply_report(report := self.successResultOf(reporter.report(*news.request_arguments())), 0)
             sizes.append((len(report["groups"][1]), len(report["events"])))
-        self.assertEqual((sizes, news.groups), ([(100, 100), (100, 100), (300, 250)], groups))
+        self.assertEqual((sizes, news.groups), ([(50, 50), (50, 50), (400, 350)], groups))
 
     def test_a_dormant_replica_that_has_changed(self):
         """If this failed, an idle partition would keep its former leader or its lag in the reports."""
-        replica, clock = Mock(group=1, term=1, dormant=True, end=Position(1, 5)), Clock()
+        replica, clock = Mock(group=1, term=1, dormant=True, take_progress=None), Clock()
         replica.members.voters, lags, follower = (), {}, Mock(node="n2")
         replica.members.lags = lags.copy
+        replica.statistics = lambda: Mock(end=5, matches={follower: 5 - lags[follower]})
         reporter = NodeReporter(
             Mock(groups={1: replica}), clock, None, EventLog("n1"), {}, dict, lambda _pace: succeed({}), Mock()
         )
@@ -330,6 +332,7 @@ class NodeReportTests(SynchronousTestCase):
 
     def test_a_quarantined_replica_is_unsound(self):
         """If this failed, a replica that has lost records would count as in sync."""
-        replica = Mock(stopped=False, members=Mock(voters=(), lags=dict))
-        for replica.log.quarantine, expected in ((None, True), (Position(1, 5), False)):
+        replica = ManualHost().open(1)
+        for quarantine, expected in ((None, True), (Position(1, 5), False)):
+            replica.log.quarantine = quarantine
             self.assertEqual(node_report.row_of(replica).is_intact, expected)

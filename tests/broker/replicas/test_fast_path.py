@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
+from nebula.broker.monitoring.node_report import row_of
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.replicas import attached_replicas
 from nebula.broker.replicas.fast_path import FastPath
@@ -72,6 +73,23 @@ class FastPathTests(SynchronousTestCase):
             with ThreadPoolExecutor(1) as pool, self.assertRaisesRegex(RuntimeError, "from another thread"):
                 pool.submit(lambda: replica.producers).result()
             self.assertEqual(replica.end.offset, 11)
+
+    def test_statistics_are_current_without_a_refresh(self) -> None:
+        """If this failed, monitoring would show old figures, or cost a refresh of every active replica."""
+        with self.steady() as (scene, topic, _leader, _followers):
+            stale = set()
+            for step in range(200):
+                if not step % 20:
+                    scene.writer.publish(topic)
+                scene.run_for(0.0003)
+                for replica in (scene.replica(name, topic) for name in scene.members):
+                    row = row_of(replica)
+                    if replica.take_progress is not None:
+                        stale.add(replica)
+                        replica.refresh()
+                    self.assertEqual(row, row_of(replica))
+                    self.assertEqual((row.end, row.commit), (replica.end.offset, replica.commit.offset))
+            self.assertEqual(len(stale), 3)
 
     def test_frames_that_are_reported_after_their_checkpoint(self) -> None:
         """If this failed, a log would not be compacted until its node gets another write."""

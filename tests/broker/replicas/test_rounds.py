@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.components import housekeeping
 from nebula.broker.replicas.replicas import CHECKPOINT_BYTES
-from nebula.broker.replicas.rounds import MAX_SLICE_S, PAUSE_S, REFRESH_US, SLICE_US, Rounds, visit_slowly
+from nebula.broker.replicas.rounds import MAX_SLICE_S, PAUSE_S, SLICE_US, Rounds, visit_slowly
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from tests.support.simulator.host import ManualHost
@@ -20,8 +20,8 @@ class SliceTests(SynchronousTestCase):
     def setUp(self):
         self.clock, self.visited = Clock(), []
 
-    def visit(self, count, take_progress=None):
-        self.replicas = [SimpleNamespace(stopped=False, take_progress=take_progress) for _ in range(count)]
+    def visit(self, count):
+        self.replicas = [SimpleNamespace(stopped=False) for _ in range(count)]
 
         async def visit():
             async for replica in visit_slowly(self.replicas, self.clock, 20):
@@ -29,9 +29,9 @@ class SliceTests(SynchronousTestCase):
 
         return Deferred.fromCoroutine(visit())
 
-    def test_replicas_with_traffic_get_shorter_slices(self):
+    def test_slices_end_by_their_estimate(self):
         """If this failed, a timer would stall a node with 1,000 active partitions for tens of milliseconds."""
-        done, per_slice = self.visit(1000, take_progress=print), SLICE_US // (20 + REFRESH_US)
+        done, per_slice = self.visit(1000), SLICE_US // 20
         for slices in range(1, 1000 // per_slice + 1):
             self.assertEqual(len(self.visited), slices * per_slice)
             self.clock.advance(PAUSE_S)
@@ -41,7 +41,7 @@ class SliceTests(SynchronousTestCase):
         """If this failed, a slice would take several milliseconds where its estimate is too low."""
 
         async def visit():
-            async for replica in visit_slowly([SimpleNamespace(stopped=False, take_progress=None)] * 9, self.clock):
+            async for replica in visit_slowly([SimpleNamespace(stopped=False)] * 9, self.clock):
                 self.visited.append(replica)
                 self.clock.rightNow += 0.4 * MAX_SLICE_S
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.samples import ReplicaSamples
 from nebula.model import Voter
 from tests.support.simulator.host import ManualHost
@@ -20,9 +19,10 @@ class ReplicaSamplesTests(SynchronousTestCase):
         Prometheus drops one of two equal samples, any of them."""
         host = ManualHost()
         samples = ReplicaSamples(host.replicas)
-        host.open(1)
-        behind = {Voter("n2", "old"): 97, Voter("n2", "new"): 30, Voter("n3", "i"): 0}
-        self.patch(Members, "lags", lambda _members: behind)
+        replica = host.open(1)
+        matches = {Voter("n2", "old"): 3, Voter("n2", "new"): 70, Voter("n3", "i"): 100}
+        statistics = replica.statistics()._replace(end=100, matches=matches)
+        self.patch(type(replica), "statistics", lambda _replica: statistics)
         lags = [(labels, value) for name, labels, value in samples.samples() if name == "nebula_raft_match_lag"]
         self.assertEqual(lags, [(("t-1", "n2"), 30), (("t-1", "n3"), 0)])
 
