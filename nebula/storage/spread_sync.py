@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from math import inf
 from typing import Protocol
 
 from nebula.model import GroupID, Position
@@ -39,6 +40,8 @@ would meet one: with pieces of 256 kB at 10 MB/s, the median latency nearly doub
 MAX_PIECES_AT_ONCE, MAX_FILES_AT_ONCE = 8, 16
 """The limits of one job, in the smallest pieces and in files. More files would be synced by one call for the whole file
 system."""
+MAX_TAKE_S = 0.001
+"""The event loop's time for one piece, unless the work is behind. Each log's progress is taken from the fast path."""
 
 
 class CancellableCall(Protocol):
@@ -118,8 +121,9 @@ class Pieces:
         """The share of the work that was taken."""
         return 1 - self._cost_left() / self._total_cost
 
-    def take(self, due: float, min_share: float) -> Piece:
-        """Take a piece with at least `min_share` of the bytes, or as much as reaches the share `due` of the work."""
+    def take(self, due: float, min_share: float, has_time: Callable[[], bool] = lambda: True) -> Piece:
+        """Take a piece with at least `min_share` of the bytes, or as much as reaches the share `due` of the work.
+        It gets further files only while the event loop `has_time`."""
         behind = int((due - self.progress) * self._total_cost)
         wanted = max(behind, self._piece_bytes, int(min_share * self._journaled_bytes))
         budget = min(wanted, MAX_PIECES_AT_ONCE * self._piece_bytes)
@@ -139,6 +143,8 @@ class Pieces:
             self._started.popleft()
             if not self._started:
                 self._groups.popleft()
+            if not has_time():
+                break
         return piece
 
     def take_rest(self) -> Callable[[], list[str]]:
@@ -211,8 +217,10 @@ class SpreadSync:
         if self._timers is None or self._spread_s <= 0 or not pieces or self._lag() > MAX_LAG:
             list_paths = pieces.take_rest()
             return self._submit(lambda: disk.sync_files(list_paths()), self._piece_done)
-        due_by_time = (self._timers.seconds() - self._began) / self._spread_s
-        piece = pieces.take(max(due_by_time, self._space_taken() / SPREAD), PIECE_INTERVAL_S / self._spread_s)
+        seconds, began = self._timers.seconds, self._timers.seconds()
+        due = max((began - self._began) / self._spread_s, self._space_taken() / SPREAD)
+        until = began + MAX_TAKE_S if self._lag() <= HURRY_LAG else inf
+        piece = pieces.take(due, PIECE_INTERVAL_S / self._spread_s, lambda: seconds() < until)
         self._submit(lambda: piece.run(disk), self._piece_done)
 
     def _piece_done(self, error: BaseException | None) -> None:

@@ -47,7 +47,7 @@ MAX_GROUP_PARTITIONS = 10_000
 """The maximum number of (group, partition) pairs measured per round. Further ones are omitted, which is logged once."""
 ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
-SLICE_S, PAIRS_PER_STEP = 0.001, 5
+SLICE_S, PAIRS_PER_STEP = 0.001, 2
 """Seconds for which a leader measures in one reactor turn, and the pairs after which it checks that."""
 MAX_SLICED_S = 1.0
 """Seconds after which a busy leader measures the rest at once, so that the request does not time out."""

@@ -53,6 +53,7 @@ class NodeClock:
         self.callLater = reactor.callLater
         self.at_turn_end = getattr(reactor, "at_turn_end", None)
         """See `turns.at_turn_end`. A timer would wait for the fast path's next turn, and so for a sync."""
+        self.postponed_tasks = getattr(reactor, "postponed_tasks", None)
         self.turn_seconds = getattr(reactor, "turn_seconds", None)
         self.seconds = monotonic
         self.wall_s = wall

@@ -16,7 +16,7 @@ from twisted.python import log
 from twisted.python.failure import Failure
 
 from nebula import native
-from nebula.broker.process.turns import BUSY_TURN_S, TurnEndHooks
+from nebula.broker.process.turns import BUSY_TURN_S, PostponedTasks, TurnEndHooks
 
 MAX_WAIT_S = 3600.0
 EVENTS = 256
@@ -42,6 +42,7 @@ class TurnReactor(TurnEndHooks, EPollReactor):
     def __init__(self) -> None:
         self.fast_path: WorkingWait | None = None
         self._woke_at = self.seconds()
+        self.postponed_tasks = PostponedTasks()
         self._worked_s, self._work_interval_s = 0.0, math.inf
         self._after_work: Callable[[], None] = lambda: None
         super().__init__()  # type: ignore[no-untyped-call]
@@ -74,6 +75,7 @@ class TurnReactor(TurnEndHooks, EPollReactor):
         """Run one iteration. Plain reads skip Twisted's log context and dispatch,
         which cost more than the reads themselves."""
         self._count_work()
+        self.postponed_tasks.begin_turn()
         selectables = self._selectables
         for fd, event in self._poll(timeout):
             selectable = selectables.get(fd)

@@ -16,6 +16,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
+from math import inf
 from typing import TypeVar
 
 from twisted.internet.defer import Deferred
@@ -29,8 +30,10 @@ MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 REQUESTS_PER_TURN = 64
 """Waiting requests completed per reactor turn, at about 0.25 ms each. One record may wake thousands."""
-BUSY_TURN_S, MAX_POSTPONED_S = 0.0005, 0.004
-"""The length from which a turn takes no work that can wait, and how long such work waits at most."""
+BUSY_TURN_S = 0.0005
+"""The length from which a turn takes no work that can wait."""
+OVERDUE_S, MAX_POSTPONED_S = 0.004, 0.03
+"""The waits after which a task joins a busy turn that has no other task, and any turn."""
 
 
 class TurnEndHooks:
@@ -86,9 +89,31 @@ def turn_seconds(clock: Clock) -> float:
     return measure() if measure is not None else 0.0
 
 
+class PostponedTasks:
+    """Gives each turn of a reactor about one of the tasks that can wait, the oldest first.
+    A task that is postponed asks again in the next turn."""
+
+    def __init__(self) -> None:
+        self._oldest = self._next_oldest = inf
+        """When the oldest task was due that the previous turn has postponed, and the same for this turn."""
+        self._has_task = False
+
+    def begin_turn(self) -> None:
+        self._oldest, self._next_oldest, self._has_task = self._next_oldest, inf, False
+
+    def admits(self, due: float, waited_s: float, turn_s: float) -> bool:
+        has_room = turn_s <= BUSY_TURN_S or (waited_s >= OVERDUE_S and not self._has_task)
+        if waited_s < MAX_POSTPONED_S and not (has_room and due <= self._oldest):
+            self._next_oldest = min(self._next_oldest, due)
+            return False
+        self._oldest, self._has_task = inf, True
+        return True
+
+
 def should_postpone(clock: Clock, due: float) -> bool:
     """Return whether work that was `due` at that time should wait for the next turn."""
-    return turn_seconds(clock) > BUSY_TURN_S and clock.seconds() - due < MAX_POSTPONED_S
+    tasks: PostponedTasks | None = getattr(clock, "postponed_tasks", None)
+    return tasks is not None and not tasks.admits(due, clock.seconds() - due, turn_seconds(clock))
 
 
 async def pause_for_own_turn(clock: Clock, seconds: float = 0.0) -> None:
@@ -225,7 +250,7 @@ class TimedPace(Pace):
     SLICE_S, OVERLOADED_TURN_S = 0.001, 0.01
     MIN_UNITS = 300
     """Work that is never interrupted, so that small requests take one turn."""
-    SHARE_OF_WAIT = 0.25
+    SHARE_OF_WAIT = 0.1
     """A slice may also take this share of the time that it has waited for its turn."""
 
     def __init__(self, turns: Turns) -> None:

@@ -129,7 +129,7 @@ class SteadyGroups(ReplicaListener):
         share = min(1.0, (now - self._ticked_at) / USUAL_TICK_S) if watched > MANY_WATCHED else 1.0
         self._ticked_at = now
         delay = min(max(self._heartbeat, watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
-        due = self._activity.take_watched(now - delay, max(MIN_CHECKS_PER_TICK, int(share * watched / CHECK_TICKS)))
+        due = self._activity.take_watched(now - delay, ceil(share * max(watched, MANY_WATCHED) / CHECK_TICKS))
         if not self._replicas.allows_steady:
             return
         for replica, queued_at in due:

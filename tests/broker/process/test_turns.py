@@ -9,7 +9,17 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.repeated import Repeated
-from nebula.broker.process.turns import MAX_POSTPONED_S, Once, Pace, TimedPace, Turns, WaitList, pause_for_own_turn
+from nebula.broker.process.turns import (
+    MAX_POSTPONED_S,
+    OVERDUE_S,
+    Once,
+    Pace,
+    PostponedTasks,
+    TimedPace,
+    Turns,
+    WaitList,
+    pause_for_own_turn,
+)
 
 TIER = "quick"
 
@@ -54,7 +64,9 @@ class TurnTests(SynchronousTestCase):
 class TurnClock(Clock):
     """A clock whose turns take as long as the test says. A call that is scheduled in a turn runs in a later one."""
 
-    began = 0.0
+    def __init__(self):
+        super().__init__()
+        self.began, self.postponed_tasks = 0.0, PostponedTasks()
 
     def turn_seconds(self):
         return self.seconds() - self.began
@@ -64,6 +76,7 @@ class TurnClock(Clock):
 
     def turn(self, busy_s=0.0):
         self.began = self.seconds()
+        self.postponed_tasks.begin_turn()
         self.work(busy_s)
         for call in [call for call in self.calls if call.getTime() <= self.seconds()]:
             self.calls.remove(call)
@@ -97,6 +110,18 @@ class ShortTurnTests(SynchronousTestCase):
         self.start_tasks()
         self.assertEqual(list(map(self.done_in_turn, [0.001, 0, 0, 0])), [0, 1, 1, 1])
 
+    def test_busy_turns_take_one_task_each(self):
+        """If this failed, the postponed tasks of a busy node would all run in the same turn."""
+        self.start_tasks()
+        self.assertEqual(list(map(self.done_in_turn, [OVERDUE_S] * 3)), [1, 1, 1])
+
+    def test_the_oldest_task_comes_first(self):
+        """If this failed, a scrape would delay every heartbeat until its limit."""
+        self.start_paced(100)
+        waited = Deferred.fromCoroutine(pause_for_own_turn(self.clock))
+        self.assertEqual([self.done_in_turn(0), self.done_in_turn(0)], [4, 0])
+        self.successResultOf(waited)
+
     def test_long_turns_postpone_nothing(self):
         """If this failed, an overloaded node would send no heartbeats."""
         self.start_tasks()
@@ -113,7 +138,7 @@ class ShortTurnTests(SynchronousTestCase):
         """If this failed, cold caches would triple a slice, or the reports of an overloaded node would expire."""
         self.start_paced(100)
         self.assertEqual([self.done, *map(self.done_in_turn, [0, 0.02, 0])], [4, 4, Pace.SLICE // 100, 4])
-        self.clock.work(0.01)
+        self.clock.work(0.025)
         self.assertEqual(self.done_in_turn(0), 9)
 
     def test_little_work_takes_one_turn(self):

@@ -185,4 +185,4 @@ class TurnTests(ConsoleCase):
         with mock.patch.object(lag.LagWatch, "here", autospec=True, side_effect=lag.LagWatch.here) as here:
             self.node.step_on(lag.ROUND_S)
             self.assertEqual([row["partitions"] for row in self.get("groups")["rows"]], [3] * 4)
-        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [5, 5, 2])
+        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [2, 2, 1, 2, 2, 1, 2])
