@@ -68,19 +68,23 @@ round of twice that length, and less by the square after a shorter one. Pauses o
 and must not end the fast path's own syncs."""
 
 
-class _SlowFlushes:
-    """Tracks whether flushes take at least some time: from when nearly all of the latest did,
+class _SlowRounds:
+    """Tracks whether rounds take at least some time: from when nearly all of the latest did,
     until half of them are quicker."""
 
-    def __init__(self, seconds: float) -> None:
-        self._seconds = seconds
+    def __init__(self, seconds: float, local_s: float = 0.0) -> None:
+        """After a round below `local_s`, slow ones are not usual for `LOCAL_FLUSH_MEMORY` rounds."""
+        self._seconds, self._local_s = seconds, local_s
         self._latest = 0
-        """A bit for each flush."""
+        """A bit for each round."""
+        self._since_local = LOCAL_FLUSH_MEMORY
         self.are_usual = False
 
     def observe(self, seconds: float) -> None:
         self._latest = (self._latest << 1 | (seconds >= self._seconds)) % (1 << LATEST)
-        self.are_usual = self._latest.bit_count() >= (LATEST // 2 + 1 if self.are_usual else LATEST - 1)
+        self._since_local = 0 if seconds < self._local_s else self._since_local + 1
+        needed = LATEST // 2 + 1 if self.are_usual else LATEST - 1
+        self.are_usual = self._latest.bit_count() >= needed and self._since_local >= LOCAL_FLUSH_MEMORY
 
 
 class _Round:
@@ -181,11 +185,12 @@ class GroupCommit:
         self._syncfs = FileSystemSync(sync_system, system.files)
         self._slow = 0
         """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
-        self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S)
-        self._flushes_since_local = LOCAL_FLUSH_MEMORY
-        self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
+        self._overlapped_flushes = _SlowRounds(OVERLAPPED_FLUSH_S, LOCAL_FLUSH_S)
+        self._slow_flushes = _SlowRounds(SLOW_FLUSH_S)
+        self._slow_bulk = _SlowRounds(QUICK_S)
+        """The other small rounds. On a disk with little bandwidth they are slow, although most rounds are quick."""
         self._latest_flushes: deque[float] = deque(maxlen=LATEST)
-        self._min_inline_bytes = 0
+        self._min_inline_bytes, self._max_inline_bytes = 0, inline_bytes
         self._wary_until = float("-inf")
         self._duplicates = duplicates
         self._waiting = self._round()
@@ -246,8 +251,8 @@ class GroupCommit:
         """
         least = self._min_inline_bytes
         quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, least)
-        overlaps = self._overlapped_flushes.are_usual and self._flushes_since_local >= LOCAL_FLUSH_MEMORY and not least
-        return -1 if self._busy else INLINE_FILES * quick, self._inline_bytes, int(QUICK_S * 1e6), least, overlaps
+        overlaps = self._overlapped_flushes.are_usual and not least
+        return -1 if self._busy else INLINE_FILES * quick, self._max_inline_bytes, int(QUICK_S * 1e6), least, overlaps
 
     def synced_in_place(
         self, rounds: Sequence[tuple[float, int]], error: BaseException | None, nbytes: int = 0
@@ -301,10 +306,12 @@ class GroupCommit:
         """A small round took so long."""
         if nbytes < FLUSH_BYTES:
             self._overlapped_flushes.observe(seconds)
-            self._flushes_since_local = 0 if seconds < LOCAL_FLUSH_S else self._flushes_since_local + 1
             self._slow_flushes.observe(seconds)
             self._latest_flushes.append(seconds)
             self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
+        else:
+            self._slow_bulk.observe(seconds)
+            self._max_inline_bytes = FLUSH_BYTES if self._slow_bulk.are_usual else self._inline_bytes
         self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
@@ -346,7 +353,7 @@ class GroupCommit:
 
     def _is_quick(self, files: int, nbytes: int) -> bool:
         """Whether syncing this many files and bytes is expected to be quick."""
-        if not self._min_inline_bytes <= nbytes < self._inline_bytes:
+        if not self._min_inline_bytes <= nbytes < self._max_inline_bytes:
             return False
         if 2 * self._slow.bit_count() > LATEST or self._is_disk_stalled():
             return False

@@ -10,14 +10,14 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
   `early_messages`: messages for replicas that do not exist yet.
 - `drain`: the writes and sends of one reactor turn. `fast_path`: the C extension serves partitions in steady state
   while Python waits. `attached_replicas`: the replicas on the fast path, and their progress. `requested_markers`: the
-  transaction markers that it appends.
+  transaction markers that it appends. `sync_scheduler`: the order of syncs on a disk that is behind.
 - `dormancy`: thousands of idle groups that cost nothing. `election_queue`: how they find a new leader. `presence`: node
   heartbeats. `steady`: groups that stay dormant while records flow. `confirmation`: whether this node still leads them.
   `rounds`: visits all replicas, a few at a time. `log_checkpoints`: chooses the logs that get a checkpoint.
   `peer_disks`: the other nodes whose disks are full.
 - `commit_budget`: how much the node accepts from producers. `internal_producer`: those without a connection.
 - `repair`: repairs corrupt replicas. `damaged`: lists them. `catch_up`: paces the reads for followers that are behind.
-  `read_ahead`: loads old records into the page cache. `samples`: figures for metrics.
+  `read_ahead`: loads old records into the page cache. `statistics` and `samples`: figures for monitoring.
 - `host`: assembles the package for the node, the simulator and the tests.
   `environment`: their dependencies, real or simulated.
 - `calls`: the calls between nodes that this package serves.

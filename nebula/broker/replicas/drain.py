@@ -7,7 +7,7 @@ The order is the contract of `RaftNode.ready()` (durability rule 2):
 3. everything collected for one peer leaves in one burst;
 4. one sync round covers all that was written this turn: by one frame of the node's journal (`storage/journal.py`), or
    by the segments themselves. Only after it is `persisted` called on the partitions, and only then does Raft create its
-   replies, votes and acknowledgements.
+   replies, votes and acknowledgements. A disk that is behind gets its writes in several rounds (`sync_scheduler.py`).
 
 For a topic with write.caching, `persisted` is called at once, and the sync follows within a second. If a replica loses
 power, the records acknowledged in between may be lost (acknowledgement rule 4). Its sync rounds share the queue of all
@@ -36,6 +36,8 @@ from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.peer_disks import PeerDisks
+from nebula.broker.replicas.statistics import UnreportedCounters
+from nebula.broker.replicas.sync_scheduler import SyncScheduler
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.native.boundary import DeferredEntries
 from nebula.storage import CorruptLog
@@ -70,6 +72,7 @@ class FastPathHooks(Protocol):
     def peek(self, replica: Replica) -> tuple[int, int] | None:
         """The commit and the size of the active segment of an attached replica, without a refresh."""
 
+    def peek_counters(self, replica: Replica) -> UnreportedCounters | None: ...
     def commit_changed(self, replica: Replica) -> None: ...
     def persisted(self, replica: Replica) -> bool: ...
     def submit(self, replica: Replica) -> bool: ...
@@ -124,8 +127,8 @@ class Drain:
         self.level = environment.level
         self._votes: list[tuple[Replica, Any]] = []
         self._writes: Writes = {}
-        """Writes that wait for a sync round: those of this turn,
-        and of earlier ones while a frame of the journal is in flight."""
+        """Writes that wait for a sync round: those of this turn, and of earlier ones while a round is in flight."""
+        self._rounds = SyncScheduler(environment.clock)
         self._has_deferred = False
         """Whether the fast path has batches for the next frame."""
         self._cached: Writes = {}
@@ -214,12 +217,12 @@ class Drain:
     def deferred(self) -> None:
         """Record that the fast path has batches for the next frame."""
         self._has_deferred = True
-        if not self.journal.in_flight:
+        if not self._rounds.in_flight:
             self.soon()
 
     def is_sync_assured(self, replica: Replica) -> bool:
         """Whether everything that `replica` has written will be durable once no sync round is in flight."""
-        return replica.log.chain.is_handed_out or (self.journal.in_flight and replica in self._writes)
+        return replica.log.chain.is_handed_out or (self._rounds.in_flight and replica in self._writes)
 
     def cached(self, replica: Replica, end: Position, nbytes: int) -> None:
         """Record that a replica with write.caching wrote up to `end`. No request waits for its sync."""
@@ -229,8 +232,8 @@ class Drain:
             self.sync_cached()
 
     def sync_cached(self) -> None:
-        """Make the writes of topics with write.caching durable: now, or after the frame that is in flight."""
-        self._cached_due = self.journal.in_flight and not self.stopped
+        """Make the writes of topics with write.caching durable: now, or after the round that is in flight."""
+        self._cached_due = self._rounds.in_flight and not self.stopped
         if self._cached and not self._cached_due:
             cached, self._cached = self._cached, {}
             nbytes, self._cached_bytes = self._cached_bytes, 0
@@ -349,11 +352,25 @@ class Drain:
         self._sync_awaited()
 
     def _sync_awaited(self) -> None:
-        if (self._writes or self._has_deferred) and not (self.journal.in_flight or self.stopped):
-            writes, self._writes = self._writes, {}
+        """Request rounds until one is in flight, because otherwise the fast path would sync later batches first."""
+        is_due = bool(self._writes or self._has_deferred)
+        while is_due and not (self._rounds.in_flight or self.stopped):
             fast_path = self.fast_path if self._has_deferred else None
             self._has_deferred = False
-            self._request_sync(writes, sum([row[1] for row in writes.values()]), _persisted, fast_path)
+            if _size(self._writes) > self._rounds.round_bytes:
+                writes, fast_path = self._take_some_writes(fast_path), None
+            else:
+                writes, self._writes = self._writes, {}
+            is_due = bool(self._writes)
+            self._request_sync(writes, _size(writes), _persisted, fast_path)
+
+    def _take_some_writes(self, fast_path: FastPathHooks | None) -> Writes:
+        """Remove and return the writes of the next round. Deferred batches become writes of their replicas first,
+        because they must not be acknowledged before an earlier write that still waits."""
+        if fast_path is not None:
+            fast_path.detach_deferred(fast_path.deferred_entries())
+        chosen = self._rounds.choose({replica: row[1] for replica, row in self._writes.items()})
+        return {replica: self._writes.pop(replica) for replica in chosen}
 
     def _request_sync(
         self,
@@ -388,16 +405,18 @@ class Drain:
             for replica, (end, _nbytes, cuts) in writes.items():
                 self.call_replica(replica, synced, replica, end, cuts)
             self._peers.flush()
-            if frame:
-                self._frame_synced()
+            self._round_ended(has_frame=bool(frame))
 
+        self._rounds.began(nbytes)
         self._log_syncs.request(files, nbytes, done)
 
-    def _frame_synced(self) -> None:
-        """Continue with the writes that waited for the journal frame.
+    def _round_ended(self, *, has_frame: bool) -> None:
+        """Continue with the writes that waited for the round.
         Cached ones come first, or steady traffic would starve them."""
+        self._rounds.ended()
         try:
-            self.journal.synced()
+            if has_frame:
+                self.journal.synced()
         except OSError as error:
             return self.disk_failed(error)
         if self._cached_due:
@@ -423,6 +442,10 @@ class Drain:
         if not self.stopped:
             self.stop()
             self._failed(error)
+
+
+def _size(writes: Writes) -> int:
+    return sum([row[1] for row in writes.values()])
 
 
 def _persisted(replica: Replica, end: Position, cuts: int) -> None:

@@ -136,6 +136,15 @@ class CommitTests(SynchronousTestCase):
             overlaps.append(self.commit.in_place()[4])
         self.assertEqual(overlaps, [False] * LOCAL_FLUSH_MEMORY + [True])
 
+    def test_slow_bulk_rounds_between_quick_flushes(self) -> None:
+        """Broken: beside a light producer, the event loop waits for the bulk data of a disk with little bandwidth."""
+        commit = GroupCommit(self.reactor)
+        for bulk_s, is_in_place in (3 * QUICK_S, False), (QUICK_S / 3, True):
+            for seconds, nbytes in [(bulk_s, 1 << 20), (0.0002, 100), (0.0002, 100)] * LATEST:
+                commit.synced_in_place([(seconds, 1)], None, nbytes)
+            files, max_bytes, *_others = commit.in_place()
+            self.assertEqual((files > 0, max_bytes > 1 << 20), (True, is_in_place))
+
     def test_failure_is_final(self) -> None:
         """Broken: a second fdatasync after a failed one "succeeds",
         and lost bytes are acknowledged (durability rule 3)."""

@@ -39,16 +39,16 @@ class DeferredSyncCase(SynchronousTestCase):
                 member.machine.files.latency_s = latency_s
             for partition in range(PARTITIONS):
                 self.scene.publish(self.topic, 1, partition)
-            self.stream(PARTITIONS)
+            self.stream(PARTITIONS, within_s=1.0)
             yield self.scene
 
-    def stream(self, count, between=lambda: None):
+    def stream(self, count, between=lambda: None, within_s=5 * SYNC_S):
         """Publish a record every few milliseconds, and wait for all of them."""
         for number in range(count):
             self.scene.writer.publish(self.topic, number % PARTITIONS)
             self.scene.run_for(0.003)
             between()
-        self.scene.wait("the records are acknowledged", lambda: not self.scene.writer.waiting, 5 * SYNC_S)
+        self.scene.wait("the records are acknowledged", lambda: not self.scene.writer.waiting, within_s)
 
     def total(self, counter):
         return sum(getattr(fast_path_of(member).partitions, counter) for member in self.members)

@@ -2,7 +2,10 @@
 
 from statistics import median
 
+from twisted.logger import capturedLogs, formatEvent
+
 from tests.broker.replicas.test_deferred_syncs import PARTITIONS, SYNC_S, DeferredSyncCase
+from tests.support.simulator.cluster.saturated import divided_sync_rounds
 
 TIER = "full"
 
@@ -41,6 +44,17 @@ class DeferredSyncTests(DeferredSyncCase):
                 ]
                 self.assertEqual([inode.durable == inode.seen for inode in segments], PARTITIONS * [True])
                 member.cut_power()
+
+    def test_no_deferred_batch_overtakes_a_write_that_waits(self):
+        """If this failed, a record would be acknowledged although an earlier one of its partition is on no disk."""
+        with divided_sync_rounds(), self.slow_disks() as scene:
+            for number in range(200):
+                scene.writer.publish(self.topic, number % PARTITIONS)
+                scene.run_for(0.002)
+            scene.wait("the records are acknowledged", lambda: not scene.writer.waiting)
+            with capturedLogs() as events:
+                self.assert_a_power_loss_loses_nothing()
+            self.assertNotIn("NEB-1303", "".join(map(formatEvent, events)))
 
     def test_all_nodes_lose_power(self):
         """The replay of the journal restores the acknowledged records; the end of the scene checks them."""

@@ -27,7 +27,7 @@ from tests.support.simulator.cluster.late_call_worlds import (
 from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
-from tests.support.simulator.cluster.saturated import SaturatedTransactionsWorld, SaturatedWorld
+from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
 from tests.support.simulator.cluster.under_load import BulkLoadWorld, ThinLinkWorld, UnequalWorld
 from tests.support.simulator.cluster.world import BusyWorld, WholeWorld
@@ -96,6 +96,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "busy nodes": BusyWorld,
     "busy nodes with slow disks": lambda seed: BusyWorld(seed, sync_s=0.004),
     "busy nodes with overlapped syncs": lambda seed: BusyWorld(seed, seconds=3.0, latency_s=0.001),
+    "busy nodes with divided syncs": DividedSyncsWorld,
     "saturated nodes": SaturatedWorld,
     "transactions on saturated nodes": SaturatedTransactionsWorld,
     "partial failures": PartialFailureWorld,

@@ -56,6 +56,7 @@ class WholeTests(SynchronousTestCase):
             WORLDS["busy nodes with slow disks" if seed % 2 else "busy nodes"](seed).run()
         for seed in range(2, 8):
             WORLDS["busy nodes with overlapped syncs"](seed).run()
+            WORLDS["busy nodes with divided syncs"](seed).run()
 
     def test_a_seed_is_repeated_exactly(self) -> None:
         """If this failed, nobody could look into a failure: the same seed would do something else in another process,

@@ -1,10 +1,11 @@
-"""Worlds whose commit budget is so small that most produce requests wait for it, and faults meet them there."""
+"""Worlds whose commit budget or sync rounds are so small that most writes wait, and faults meet them there."""
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from unittest import mock
 
-from nebula.broker.replicas import commit_budget
+from nebula.broker.replicas import commit_budget, fast_path, sync_scheduler
 from tests.support.simulator.cluster.world import BusyWorld, WholeWorld
 
 
@@ -21,3 +22,20 @@ class SaturatedWorld(TinyBudget, BusyWorld):
 class SaturatedTransactionsWorld(TinyBudget):
     def __init__(self, seed: int) -> None:
         super().__init__(seed, transacting=True)
+
+
+def divided_sync_rounds():
+    """Let nodes sync one log at a time, and defer only some batches of the fast path."""
+    patches = ExitStack()
+    patches.enter_context(mock.patch.object(fast_path, "MAX_DEFERRED_BYTES", 400))
+    patches.enter_context(mock.patch.multiple(sync_scheduler, FLUSH_BYTES=400, LIGHT_BYTES=120, MAX_GROWTH=0.01))
+    return patches
+
+
+class DividedSyncsWorld(BusyWorld):
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, sync_s=0.008)
+
+    def run(self) -> str:
+        with divided_sync_rounds():
+            return super().run()
