@@ -126,6 +126,10 @@ def _set(
         keep_private(sys.stdout)
         click.echo(password)
     click.echo(f"{name} has a new password" if there else f"added {name}", err=True)
+    if there:
+        click.echo(
+            "Running clients with the old password are refused from now on. Restart them with the new one.", err=True
+        )
 
 
 @click.command("list")
@@ -167,7 +171,11 @@ def add(
 @password_options
 @brokers_option
 def passwd(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool) -> None:
-    """Change the password of the user NAME. Clients that use the old password must reauthenticate with the new one."""
+    """Change the password of the user NAME.
+
+    Running clients with the old password are refused at once, until you restart them with the new one. To avoid that
+    outage, add a second user with the same ACLs, move the clients to it, and then remove the first.
+    """
     _set(name, brokers, password_file, generate, there=True)
 
 

@@ -127,6 +127,10 @@ class UserTests(FakeClusterCase):
             self.expect(0, f"user {verb} {accepted} {self.password}", without=["sesame"], changes=changes)
             self.expect(1, f"user {verb} {refused} {self.password}")
 
+    def test_passwd_names_its_effect_on_clients(self):
+        """If this failed, the outage of running clients would be a surprise."""
+        self.assertIn("Restart them", self.expect(0, f"user passwd alice {self.password}", changes=None).err)
+
     def test_a_generated_password_is_printed_privately(self):
         """If this failed, the printed password would not work, or be readable by other users."""
         restricted = []

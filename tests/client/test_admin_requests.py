@@ -1,5 +1,6 @@
 """Admin calls for topics, configs, replicas, quotas, users and ACLs: what they ask for, and what they report."""
 
+import json
 from hashlib import pbkdf2_hmac
 from types import SimpleNamespace
 
@@ -54,6 +55,7 @@ class RefusalTests(ScriptedCase):
             (apis.OFFSET_DELETE, partition, "delete_group_offsets", "g", [STARS]),
             (apis.DESCRIBE_PRODUCERS, partition, "open_transactions"),
         ):
+            self.always(apis.DESCRIBE_CONFIGS, row)
             self.respond(api_key, response)
             self.fails(raised.NotAuthorised, getattr(self.client, method)(*arguments))
 
@@ -240,6 +242,7 @@ class SecurityTests(ScriptedCase):
     def test_password_is_set_for_both_mechanisms(self):
         """If this failed, the old password would stay valid for one mechanism, or an unusable one would be set."""
         self.always(apis.ALTER_USERS, one_row())
+        self.always(apis.DESCRIBE_CONFIGS, one_row(DENIED))
         for password in ("", "a\n", "\ufb01"):
             self.fails(raised.InvalidArgument, self.client.set_password("bob", password))
         self.result(self.client.set_password("bob", "secret"))
@@ -248,6 +251,15 @@ class SecurityTests(ScriptedCase):
             row = rows[admin.MECHANISMS[f"SCRAM-SHA-{bits}"]]
             expected = pbkdf2_hmac(f"sha{bits}", b"secret", row["salt"], row["iterations"])
             self.assertEqual((row["name"], row["salted_password"]), ("bob", expected))
+
+    def test_a_new_password_keeps_a_good_salt(self):
+        """If this failed, the old password would cause lockouts, or a user would get a short or a shared salt."""
+        self.always(apis.ALTER_USERS, one_row())
+        for user, salt, is_kept in (("bob", bytes(16), True), ("bob", bytes(15), False), ("eve", bytes(16), False)):
+            rows = [[user, "SCRAM-SHA-512", 4096, salt.hex(), "", ""]]
+            self.respond(apis.DESCRIBE_CONFIGS, config_response("nebula.api/credentials/bob", json.dumps(rows)))
+            self.result(self.client.set_password("bob", "secret"))
+            self.assertEqual(self.sent(apis.ALTER_USERS)[-1]["upsertions"][0]["salt"] == salt, is_kept)
 
     def test_removal_deletes_all_credentials_of_one_user(self):
         """If this failed, a removed user could still authenticate."""

@@ -14,7 +14,15 @@ from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.network import Address
 from nebula.client.core.offsets import EARLIEST, LATEST, list_offsets
 from nebula.client.core.values import setting_text
-from nebula.errors.client import ClientError, ConnectionLost, InvalidArgument, TimedOut, from_kafka
+from nebula.errors.client import (
+    ClientError,
+    ConnectionLost,
+    InvalidArgument,
+    InvalidRequest,
+    NotAuthorised,
+    TimedOut,
+    from_kafka,
+)
 from nebula.model import TopicPartition
 from nebula.records.schedules import target_of
 from nebula.wire import errors
@@ -686,6 +694,8 @@ async def alter_quota(
 # Users and their passwords (KIP-554). A password is sent only in salted form, never as the password itself.
 
 MECHANISMS = {name: number for number, name in NUMBERS.items()}
+MIN_KEPT_SALT_BYTES = 16
+"""A password change replaces a shorter salt, which another tool has made."""
 
 
 @fields_in_help
@@ -712,7 +722,7 @@ class UserCalls:
 
     def __init__(self, cluster: Cluster, topics: TopicCalls) -> None:
         self._cluster = cluster
-        self._change = topics.change
+        self._change, self._report = topics.change, topics.report
 
     async def all(self, deadline: float) -> list[User]:
         """Every user, sorted."""
@@ -730,11 +740,16 @@ class UserCalls:
         found: list[User] = await self._cluster.retried("the list of users", ask, deadline)
         return sorted(found)
 
-    async def set_password(self, name: str, password: str, salt: bytes, deadline: float) -> None:
+    async def set_password(self, name: str, password: str, new_salt: bytes, deadline: float) -> None:
         """Make a user, or give one another password; for all mechanisms.
-        Kafka takes one change of a user in a request."""
+        Kafka takes one change of a user in a request.
+
+        A user keeps the current salt, without which a node could not tell the previous password from a guess.
+        """
         check_password(password)
+        kept = await self._salts(name, deadline)
         for each in HASHES:
+            salt = kept.get(each, new_salt)
             row: bodies.AlterUserScramCredentialsRequestUpsertions = {
                 "name": name,
                 "mechanism": MECHANISMS[each],
@@ -744,6 +759,17 @@ class UserCalls:
             }
             request: bodies.AlterUserScramCredentialsRequest = {"deletions": [], "upsertions": [row]}
             await self._change(apis.ALTER_USERS, request, f"user {name!r}", deadline)
+
+    async def _salts(self, name: str, deadline: float) -> dict[str, bytes]:
+        """A user's salts by mechanism, except short ones; empty if the broker does not report them."""
+        try:
+            rows = await self._report(f"credentials/{name}", deadline)
+        except (InvalidRequest, NotAuthorised):
+            return {}
+        if not isinstance(rows, list):
+            return {}
+        salts = {mechanism: bytes.fromhex(salt) for user, mechanism, _iterations, salt, *_keys in rows if user == name}
+        return {mechanism: salt for mechanism, salt in salts.items() if len(salt) >= MIN_KEPT_SALT_BYTES}
 
     async def remove(self, name: str, deadline: float) -> bool:
         """Take all passwords of a user away. False: there is no such user."""

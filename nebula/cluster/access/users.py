@@ -55,6 +55,9 @@ class Users:
 
     def __init__(self) -> None:
         self.credentials: dict[str, dict[str, SetCredential]] = {}
+        self.previous_keys: dict[tuple[str, str], str] = {}
+        """The stored key that each credential has replaced, by user and mechanism. Snapshots omit these keys, so no
+        command's result may depend on them."""
         self.secret = b""
         """A secret of all nodes, from which fake challenges for unknown users are computed.
         It derives from the first credential."""
@@ -64,11 +67,15 @@ class Users:
             if command.first and self.credentials:
                 return refused_result("NotFirst", "The cluster already has users.")
             self.secret = self.secret or sha256(command.server_key.encode()).digest()
-            self.credentials.setdefault(command.user, {})[command.mechanism] = command
+            mine = self.credentials.setdefault(command.user, {})
+            if (replaced := mine.get(command.mechanism, command).stored_key) != command.stored_key:
+                self.previous_keys[command.user, command.mechanism] = replaced
+            mine[command.mechanism] = command
             return {}
         mine = self.credentials.get(command.user, {})
         if mine.pop(command.mechanism, None) is None:
             return refused_result("UnknownUser", f"User '{command.user}' has no password for {command.mechanism}.")
+        self.previous_keys.pop((command.user, command.mechanism), None)
         if not mine:
             del self.credentials[command.user]
         return {}

@@ -34,9 +34,9 @@ ALICE = credential("alice", "secret")
 class AnyPassword:
     """Stands for the thread that computes passwords: here only the token is of interest."""
 
-    def fits(self, _password: str, _credential: SetCredential) -> Deferred[bool]:
-        """Yes."""
-        return succeed(True)
+    def stored_key(self, _password: str, known: SetCredential) -> Deferred[bytes]:
+        """The key of the correct password."""
+        return succeed(bytes.fromhex(known.stored_key))
 
 
 class OneToken:

@@ -23,7 +23,7 @@ from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUser, CredentialsRejected, Exchange, Reply
-from nebula.broker.kafka.auth.passwords import credential, fits
+from nebula.broker.kafka.auth.passwords import credential, fits, stored_key
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock
@@ -224,8 +224,14 @@ class Authenticator(ClusterListener):
         return user_of(certificate, self._rules) if certificate is not None else None
 
     def failed(self, address: str, mechanism: str, failure: CredentialsRejected) -> None:
-        """Count a failed authentication and write it to the audit log."""
-        self._failures.count(address, self._tried(failure.user))
+        """Count a failed authentication and write it to the audit log.
+
+        An attempt with the user's previous password is no guess, so it does not count. Clients derive their keys from
+        the current salt, so that password is recognized only if the change has kept the salt.
+        """
+        previous = self._cluster.state.access.users.previous_keys
+        if not any(failure.matches(bytes.fromhex(previous.get((failure.user, each), ""))) for each in HASHES):
+            self._failures.count(address, self._tried(failure.user))
         self._authorizer.audit.login(AuthenticationClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
     def succeeded(self, address: str, mechanism: str, user: str) -> None:
@@ -703,9 +709,9 @@ class Checks:
         self._jobs.run(job(), done)
         return outcome
 
-    def fits(self, password: str, credential: SetCredential) -> Deferred[bool]:
-        """Check a password. :raises CredentialsRejected: (through the Deferred) too many checks are pending."""
-        return self.compute(partial(fits, password, credential))
+    def stored_key(self, password: str, credential: SetCredential) -> Deferred[bytes]:
+        """Hash a password. :raises CredentialsRejected: (through the Deferred) too many checks are pending."""
+        return self.compute(partial(stored_key, password, credential))
 
 
 class PlainExchange:
@@ -728,9 +734,11 @@ class PlainExchange:
 
         known = self._credential(user)
 
-        def judged(fits: bool) -> Reply:
-            if not fits or self._credential(user) != known:  # it may have been changed meanwhile
-                raise CredentialsRejected("invalid password or unknown user", user)
+        def judged(key: bytes) -> Reply:
+            matches = partial(hmac.compare_digest, key)
+            # The password may have been changed meanwhile.
+            if not matches(bytes.fromhex(known.stored_key)) or self._credential(user) != known:
+                raise CredentialsRejected("invalid password or unknown user", user, matches)
             return Reply(b"", AuthenticatedUser(user))
 
-        return self._checks.fits(password, known).addCallback(judged)
+        return self._checks.stored_key(password, known).addCallback(judged)

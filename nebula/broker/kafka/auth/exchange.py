@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from twisted.internet.defer import Deferred
@@ -14,10 +15,12 @@ Checking takes about 8 µs per character, and the sender is unauthenticated."""
 class CredentialsRejected(Exception):
     """Authentication failed. The message is for the node's log; the client gets the same message for every cause."""
 
-    def __init__(self, text: str, user: str = "") -> None:
+    def __init__(self, text: str, user: str = "", matches: Callable[[bytes], bool] = lambda _key: False) -> None:
         super().__init__(text)
         self.user = user
         """The user name that the client claimed."""
+        self.matches = matches
+        """Returns whether the client has proved that it knows the password of a given stored key."""
 
 
 class AuthenticatedUser(NamedTuple):

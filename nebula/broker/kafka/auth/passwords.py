@@ -30,10 +30,13 @@ def credential(user: str, password: str, mechanism: str = "SCRAM-SHA-256", first
 
 def fits(password: str, made: SetCredential) -> bool:
     """Whether the password matches the credential. This takes a few milliseconds, whether it matches or not."""
-    found = derive_keys(
-        made.mechanism, salt_password(made.mechanism, password, bytes.fromhex(made.salt), made.iterations)
-    )
-    return hmac.compare_digest(found.stored, bytes.fromhex(made.stored_key))
+    return hmac.compare_digest(stored_key(password, made), bytes.fromhex(made.stored_key))
+
+
+def stored_key(password: str, made: SetCredential) -> bytes:
+    """Derive a password's stored key with the mechanism, salt and iterations of a credential."""
+    salted = salt_password(made.mechanism, password, bytes.fromhex(made.salt), made.iterations)
+    return derive_keys(made.mechanism, salted).stored
 
 
 def read_password(path: str) -> str:

@@ -6,9 +6,11 @@ Its name is the token's id then.
 
 from __future__ import annotations
 
-from base64 import b64encode
+import hashlib
+import hmac
+from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from scramp import ScramException, ScramMechanism
@@ -16,7 +18,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUser, CredentialsRejected, Reply
 from nebula.cluster.access.users import SetCredential
-from nebula.wire.scram import USUAL_SALT, is_refused
+from nebula.wire.scram import HASHES, USUAL_SALT, is_refused
 
 BY_TOKEN = ",tokenauth=true"
 
@@ -52,6 +54,8 @@ class ScramExchange:
         self._by_token = False
         self._refused_name = ""
         """The user's name, if `scramp` refuses it."""
+        self._auth_message = self._proof = b""
+        """AuthMessage and ClientProof of RFC 5802, once the client has sent its final message."""
 
     def _look_up(self, user: str) -> tuple[bytes, bytes, bytes, int]:
         self._user = user = self._refused_name or user
@@ -79,7 +83,7 @@ class ScramExchange:
         except (ScramException, ValueError) as wrong:
             # `scramp` replaces the error of a lookup, such as a lockout, with one of its own.
             reason = wrong.__cause__ if isinstance(wrong.__cause__, CredentialsRejected) else wrong
-            raise CredentialsRejected(str(reason), self._user) from None
+            raise CredentialsRejected(str(reason), self._user, self._matches) from None
 
     def _begin(self, message: str) -> Reply:
         header, named, rest = message.partition(",n=")
@@ -113,7 +117,20 @@ class ScramExchange:
 
         return self._tokens.credential(token_id, self._mechanism).addCallback(found)
 
+    def _matches(self, stored_key: bytes) -> bool:
+        """Whether the client's proof is valid for this stored key (RFC 5802, section 3). The result grants nothing."""
+        name = HASHES[self._mechanism]
+        signature = hmac.digest(stored_key, self._auth_message, name)
+        if len(self._proof) != len(signature):
+            return False
+        client_key = bytes(a ^ b for a, b in zip(self._proof, signature, strict=True))
+        return hmac.compare_digest(hashlib.new(name, client_key).digest(), stored_key)
+
     def _finish(self, message: str) -> Reply:
+        without_proof, _, proof = message.rpartition(",p=")
+        self._auth_message = f"{self._server.client_first_bare},{self._server.server_first},{without_proof}".encode()
+        with suppress(ValueError):  # `scramp` reports a malformed message
+            self._proof = b64decode(proof, validate=True)
         nonce = next((part[2:] for part in message.split(",") if part.startswith("r=")), "")
         # librdkafka before 2.6.1 repeats its own part of the nonce. Kafka accepts that too.
         if nonce.endswith(str(self._server.nonce)):
@@ -122,7 +139,9 @@ class ScramExchange:
         if self._by_token:
             proved = self._tokens.proved(self._user)
         elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
-            raise CredentialsRejected("the password was changed or removed during authentication", self._user)
+            raise CredentialsRejected(
+                "the password was changed or removed during authentication", self._user, self._matches
+            )
         else:
             proved = AuthenticatedUser(self._user)
         return Reply(self._server.get_server_final().encode(), proved)

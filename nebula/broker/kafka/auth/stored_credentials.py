@@ -28,7 +28,8 @@ def credential_operations(cluster: ClusterView) -> Iterator[AdminOperation]:
     async def restore(command: SetCredential) -> None:
         result_or_raise(await cluster.submit(command))
 
-    yield AdminReport("credentials", ReportAcl.ALTER_CLUSTER, lambda _request: _rows(cluster))
+    for name in ("credentials", "credentials/"):
+        yield AdminReport(name, ReportAcl.ALTER_CLUSTER, lambda request: _rows(cluster, request.argument))
     yield AdminOrder(
         name="credentials",
         audit_name="Restore credential",
@@ -38,11 +39,13 @@ def credential_operations(cluster: ClusterView) -> Iterator[AdminOperation]:
     )
 
 
-def _rows(cluster: ClusterView) -> list[CredentialRow]:
+def _rows(cluster: ClusterView, user: str) -> list[CredentialRow]:
+    """The credentials of one user, or of all if the name is empty."""
+    credentials = cluster.state.access.users.credentials
     return [
         (each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
-        for _user, mine in sorted(cluster.state.access.users.credentials.items())
-        for _mechanism, each in sorted(mine.items())
+        for name in ([user] if user else sorted(credentials))
+        for _mechanism, each in sorted(credentials.get(name, {}).items())
     ]
 
 

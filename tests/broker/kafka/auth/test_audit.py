@@ -157,6 +157,7 @@ class OperationTests(AuditedTestCase):
         self.assertEqual(self.report("credentials"), [])
         self.assert_ok(self.restore())
         self.assertEqual(self.report("credentials"), [[*self.ROW]])
+        self.assertEqual([self.report(f"credentials/{user}") for user in (self.ROW[0], "other")], [[[*self.ROW]], []])
 
     def test_invalid_orders_change_nothing(self):
         """If this failed, a dry run, an order for another node or a weak credential would take effect."""

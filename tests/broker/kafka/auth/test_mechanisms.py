@@ -31,6 +31,7 @@ from nebula.cluster.access.users import DropCredential
 from nebula.model import StartRefused
 from nebula.records.record import build_batch
 from nebula.wire import errors
+from nebula.wire.scram import HASHES
 from tests.broker.kafka.auth.client import ALL_TOPICS, AUTHENTICATE, METADATA, LoginClient, request, use_fast_hashing
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker
@@ -103,7 +104,7 @@ class PasswordTests(SynchronousTestCase):
         """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
         checks = authentication.Checks(type("Never", (), {"run": lambda *_: None})())
         known = credential("a", "b")
-        waits = [checks.fits("x", known) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
+        waits = [checks.stored_key("x", known) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
         self.failureResultOf(waits[-1], CredentialsRejected)
         self.assertNoResult(waits[0])
 
@@ -133,6 +134,33 @@ class PasswordTests(SynchronousTestCase):
             self.code(b"\0alice\0next")
         self.node.submit(credential("alice", "next"))
         self.assertEqual(self.code(b"\0alice\0next"), 0)
+
+    def set_with_one_salt(self, *passwords: str) -> None:
+        with mock.patch("secrets.token_bytes", bytes):
+            commands = [credential("alice", password, each) for password in passwords for each in HASHES]
+        self.node.submit(*commands)
+
+    def is_accepted(self, mechanism: str, password: str) -> bool:
+        if mechanism == "PLAIN":
+            return not self.code(f"\0alice\0{password}".encode())
+        return not LoginClient(self.node).log_in("alice", password, mechanism)["error_code"]
+
+    def test_the_previous_password_is_no_guess(self) -> None:
+        """If this failed, it would be accepted, lock out clients with the new one, or allow further guesses."""
+        self.set_with_one_salt("oldest", "old", "new", "new")
+        for mechanism in ("PLAIN", *HASHES):
+            for _ in range(authentication.EACH):
+                self.assertEqual(
+                    [self.is_accepted(mechanism, each) for each in ("old", "new", "oldest")], [False, True, False]
+                )
+            self.assertFalse(self.is_accepted("PLAIN", "new"), mechanism)
+            self.node.step_on(authentication.PERIOD_S)
+
+    def test_a_removed_user_has_no_previous_password(self) -> None:
+        """If this failed, a node would keep the keys of removed users."""
+        self.set_with_one_salt("old", "new")
+        self.node.submit(*(DropCredential("alice", each) for each in HASHES))
+        self.assertEqual(self.node.cluster.state.access.users.previous_keys, {})
 
     def test_removing_a_sha_512_password_ends_its_sessions(self) -> None:
         """If this failed, only passwords of the default mechanism could be revoked."""
