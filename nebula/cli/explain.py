@@ -22,7 +22,7 @@ from nebula.cli.cluster import (
     why_silent,
 )
 from nebula.cli.failures import describe_failures
-from nebula.cli.group_life import describe_problems, rebalances
+from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
 from nebula.cli.reports import cluster_report, leaving_out
@@ -262,7 +262,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
     }
     portrait = client.group_portrait(name)
     reads = {m.id: [str(tp) for tp in m.assignment] for m in info.members}
-    problems = [] if portrait is None else list(describe_problems(portrait, reads))
+    problems = [] if portrait is None else [*describe_problems(portrait, reads), *describe_remedies(name, portrait)]
     trouble, queue = (report.get("trouble"), report.get("queue")) if report else (None, None)
     limits = queue.get("limits") if queue else None
     causes = [trouble] if trouble else limits

@@ -6,6 +6,7 @@ The data comes from the group's coordinator (`describe_group` and `describe_assi
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import Any
@@ -30,15 +31,35 @@ def describe_problems(portrait: GroupDescription, reads: Mapping[str, Sequence[s
                 f"Other members are waiting for {whom} to release partitions ({left_s}). "
                 "All members keep consuming their remaining partitions."
             )
-    for member in portrait["members"]:
-        if member["joining"] or (member["connected"] is not False and member["heard_s"] < SILENT_S):
-            continue
+    for member in _silent_members(portrait):
         closed = " and its connection is closed" if member["connected"] is False else ""
         left = () if portrait.get("protocol") == "share" else reads.get(member["member"], ())  # others read them too
         stands = f" Until then, no member consumes {', '.join(left)}." if left and portrait["waits_s"] is None else ""
         yield (
             f"{names[member['member']]} has sent no heartbeat for {member['heard_s']:.0f} s{closed}. "
             f"It will be removed from the group in {member['given_up_in_s']:.0f} s unless it sends one.{stands}"
+        )
+
+
+def _silent_members(portrait: GroupDescription) -> list[Mapping[str, Any]]:
+    return [
+        member
+        for member in portrait["members"]
+        if not member["joining"] and (member["connected"] is False or member["heard_s"] >= SILENT_S)
+    ]
+
+
+def describe_remedies(group: str, portrait: GroupDescription) -> Iterator[str]:
+    """The ways to end and to avoid the wait for a dead member. A share group does not wait for one."""
+    protocol = portrait.get("protocol", "classic")
+    silent = [] if protocol == "share" else _silent_members(portrait)
+    for member in silent:
+        command = shlex.join(["nebula", "group", "remove-member", group, member["member"]])
+        yield f"If {named(member)} is dead, end the wait with `{command}`."
+    if protocol == "classic" and not all(member["instance"] for member in silent):
+        yield (
+            "To let a restarted process take over at once, give each process its own permanent `instance=` "
+            "(group.instance.id). To shorten the wait, lower `session_timeout` (session.timeout.ms)."
         )
 
 

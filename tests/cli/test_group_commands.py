@@ -106,6 +106,8 @@ class GroupTests(FakeClusterCase):
             for command in ("group describe billing", "explain billing"):
                 ran = self.expect(0, command, "Stable")
                 self.assertEqual("no member consumes orders-0" in ran.out + ran.err, is_silent, change)
+            for remedy in ("nebula group remove-member billing app-1", "instance="):
+                self.assertEqual(remedy in ran.out, is_silent, change)
 
     def test_explain_names_failures(self):
         """If this failed, a group whose jobs fail would be explained as healthy."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.group_life import describe_problems, rebalances
+from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 
 TIER = "quick"
 
@@ -39,6 +39,7 @@ class GroupLifeTests(SynchronousTestCase):
         told = {"members": [member("cli-03"), dead], "waits_for": [], "waits_s": None, "protocol": "share"}
         (line,) = describe_problems(told, {"cli-84-1f0c": ["jobs-0"]})
         self.assertNotIn("jobs-0", line)
+        self.assertEqual(list(describe_remedies("g", told)), [])
 
     def test_a_rebalance_that_waits(self) -> None:
         """Broken: nobody learns for whom a rebalance waits, and for how long still."""

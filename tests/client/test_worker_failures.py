@@ -1,14 +1,19 @@
 """Failing handlers of the blocking client, against a real broker: threads, logs, ACLs and the test clock."""
 
+import re
 import subprocess
 import sys
 import threading
 from contextvars import ContextVar
+from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.auth.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
+from nebula.errors import AuthenticationFailed
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
@@ -57,6 +62,29 @@ class ThreadTests(WorkerCase):
             self.broker.wait_until_consumed("g")
         self.assertEqual((seen, [each.exc_info[0] for each in logs.records]), ([None] * 3, [OSError]))
         self.assertEqual([each.key for each in self.client.consume("in-dead", until_end=True)], [b"k"])
+
+    def test_timeout_while_a_retry_waits(self):
+        """If this failed, the manual would be wrong about which workers wait for their retries."""
+        for protocol, pause, attempts in (("classic", 1, 2), ("share", 600, 1)):
+            handle = Mock(side_effect=[Retry(pause), None])
+            self.client.run(handle, "in", group=protocol, protocol=protocol, retry_for=3600, timeout=0.3)
+            self.assertEqual(handle.call_count, attempts)
+
+    def test_the_remedies_for_a_killed_worker(self):
+        """If this failed, a group would wait for the session timeout despite the advice of `nebula explain`."""
+        for group, instance in (("static", "one"), ("removed", None)):
+            source = (
+                f"import os, nebula; nebula.NebulaClient({self.broker.bootstrap!r}, session_timeout=600)"
+                f".run(lambda _: os._exit(9), 'in', group={group!r}, instance={instance!r})"
+            )
+            self.assertEqual(subprocess.call([sys.executable, "-c", source], timeout=PATIENCE), 9)
+            describe = partial(self.client.describe_group, group)
+            (dead,) = describe().members
+            self.start(self.broker.client(), len, group=group, protocol="classic", instance=instance)
+            if instance is None:
+                eventually("the rebalance waits", lambda describe=describe: len(describe().members) == 2)
+                self.client.remove_group_member(group, dead.id)
+            self.broker.wait_until_consumed(group, "in")
 
     def test_a_thread_that_finishes_late(self):
         """If this failed, a slow job would run again and again although it has finished, or nobody would learn why."""
@@ -111,16 +139,40 @@ class ReleasedBrokerTests(WorkerCase):
 
 
 class PermissionTests(WorkerCase):
-    def test_the_acls_of_the_retry_topic(self):
-        """If this failed, a worker without them would stop or give a job up, or the manual's ACLs would not suffice."""
+    def setUp(self):
         password = Path(self.mktemp())
         password.write_text("password of admin")
         password.chmod(0o600)
-        broker = self.enterContext(Broker(auth="on", admin_password_file=str(password.absolute())))
-        admin = broker.client(user="admin", password="password of admin")
+        broker = self.broker = self.enterContext(Broker(auth="on", admin_password_file=str(password.absolute())))
+        admin = self.admin = broker.client(user="admin", password="password of admin")
         admin.set_password("bob", "password of bob")
         admin.create_topic("in", 1)
         admin.add_acls([Acl("User:bob", "read", "topic", "in"), Acl("User:bob", "read", "group", "g")])
+
+    def test_a_password_change(self):
+        """If this failed, clients that retry the old password would lock out those that have the new one."""
+        self.admin.set_password("bob", "new password")
+        for _ in range(EACH + 1):
+            with self.broker.client(user="bob", password="password of bob") as old:
+                self.assertRaises(AuthenticationFailed, old.topics)
+        self.assertIn("in", self.broker.client(user="bob", password="new password").topics())
+
+    def test_one_warning_names_all_acls(self):
+        """If this failed, an operator would have to grant ACLs and restart the worker several times."""
+        bob = partial(self.broker.client, user="bob", password="password of bob")
+        with self.assertLogs("nebula.client") as logs:
+            bob().run(len, "in", timeout=0.1, **QUEUE)
+        for operations, kind, name in re.findall(r"nebula acl add bob (\S+) (\S+) ([\w.]+)", logs.output[0]):
+            self.admin.add_acls([Acl("User:bob", each, kind, name) for each in operations.split(",")])
+        self.admin.publish("in", None, "v")
+        with self.assertNoLogs("nebula.client", "WARNING"):
+            self.start(bob(), Mock(side_effect=Retry(3600, count=False)))
+            eventually("the retry waits", lambda: [each.pending for each in self.admin.schedules()] == [1])
+        self.assertIn("dlq.g", self.admin.topics())
+
+    def test_the_acls_of_the_retry_topic(self):
+        """If this failed, a worker without them would stop or give a job up, or the manual's ACLs would not suffice."""
+        broker, admin = self.broker, self.admin
         for added, is_scheduled in (((), False), (("create", "write"), False), (("read",), True)):
             if added:
                 admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in added])
@@ -137,4 +189,6 @@ class PermissionTests(WorkerCase):
                 eventually("the job has finished", lambda seen=seen: len(seen) == 8)
                 end()
             self.assertEqual("cannot wait in retry.g" in str(logs.output), not is_scheduled)
+            advice = [each for each in logs.output if "cannot wait" in each and "create,read,write topic" in each]
+            self.assertEqual(len(advice), not is_scheduled)
         self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 7)

@@ -40,6 +40,7 @@ from nebula.errors.client import (
     TopicExists,
     UnsupportedByBroker,
 )
+from nebula.errors.permissions import command
 from nebula.levels import SCHEDULES
 from nebula.model import TopicPartition
 from nebula.records.retries import RetryState, job_headers, retry_id, retry_topic
@@ -300,6 +301,9 @@ class JobRetries:
     def _warn_unusable(self, error: ClientError) -> None:
         if self._feed.stopping:
             return
+        if isinstance(error, NotAuthorised) and error.kafka_code == errors.TOPIC_AUTHORIZATION_FAILED:
+            grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.topic.name)
+            error = NotAuthorised(f"the worker must create, read and write that topic. To allow it, run: {grant}")
         which = "a job" if isinstance(error, RecordTooLarge) else "jobs"
         self._warn(
             type(error),

@@ -14,9 +14,11 @@ from nebula.client.core.cluster import Cluster
 from nebula.client.core.coordinated_group import CoordinatedMembership
 from nebula.client.core.letter_topics import create_letter_topic
 from nebula.client.core.loop import Promise
-from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
+from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
+from nebula.errors.permissions import command
 from nebula.model import TopicPartition
 from nebula.records.letters import topic_name_part
+from nebula.records.retries import retry_topic
 
 TOPIC_CONFIG, COPY_CONFIG = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
 RECHECK_S = 5.0
@@ -42,6 +44,7 @@ class QueueDeadLetters:
         self._member = member
         self._group = member.coordinator.group
         self._fetcher = fetcher
+        self._topic = self._default_topic = f"dlq.{topic_name_part(self._group, 245)}"
         self.is_checked = False
         """Whether the first attempt is over. The worker then fetches jobs, even if it has failed."""
         self._checking = self._warned = False
@@ -71,6 +74,8 @@ class QueueDeadLetters:
                 await self._set_up(self._cluster.loop.now + self._cluster.settings.request_timeout)
             except (CancelledByCaller, ClientClosed):
                 raise
+            except NotAuthorised as refused:
+                self._warn(f"{refused.code} NotAuthorised.", self._acl_advice())
             except ClientError as failed:
                 again = failed.retriable
                 if not again:
@@ -84,9 +89,9 @@ class QueueDeadLetters:
         """A group whose config is set to the empty name wants no dead letters."""
         config = (await self._admin.group_configs(self._group, deadline)).get(TOPIC_CONFIG)
         if config is None:
-            self._warn("the brokers have no dead letter topics for share groups")
+            self._warn("the brokers have no dead letter topics for share groups.")
         elif config.value or config.default:
-            name = config.value or f"dlq.{topic_name_part(self._group, 245)}"
+            name = self._topic = config.value or self._default_topic
             if await self._cluster.missing_topics([name], deadline):
                 await create_letter_topic(self._admin, name, self._member.topics, deadline, 1)
             if not config.value:
@@ -103,10 +108,20 @@ class QueueDeadLetters:
                     break
                 await cluster.loop.sleep(cluster.settings.retry_first)
 
-    def _warn(self, reason: str) -> None:
+    def _acl_advice(self) -> str:
+        """The commands for all ACLs of a queue's own topics, because a refusal names only the first that is missing."""
+        user = self._cluster.settings.user or "USER"
+        commands = (
+            command(user, "DESCRIBE_CONFIGS,ALTER_CONFIGS", "GROUP", self._group),
+            command(user, "CREATE,WRITE", "TOPIC", self._topic),
+            command(user, "CREATE,READ,WRITE", "TOPIC", retry_topic(self._group)),
+        )
+        return f"To allow this topic and a worker's retry topic, run: {'; '.join(commands)}"
+
+    def _warn(self, reason: str, advice: str = f"See {TOPIC_CONFIG} in the manual") -> None:
         if not self._warned:
             self._warned = True
             self._cluster.environment.warn(
-                f"the dead letter topic of group {self._group!r} could not be checked or set up: {reason}. "
-                f"Without one, a job that the broker gives up is lost. See {TOPIC_CONFIG} in the manual"
+                f"the dead letter topic of group {self._group!r} could not be checked or set up: {reason} "
+                f"Without a dead letter topic, a job that the broker gives up is lost. {advice}"
             )
