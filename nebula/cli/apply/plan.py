@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from nebula.cli.apply.current import CurrentState, ExistingTopic
 from nebula.cli.apply.declaration import DEFAULT_ENTITY, ENTITY_KEYS, Declaration, DeclaredTopic, KeyPath, Mistake
 from nebula.client import Acl
+from nebula.client.core.queue_dead_letters import COPY_CONFIG, TOPIC_CONFIG
 from nebula.client.core.values import setting_text
 from nebula.cluster.access.acls import ANYWHERE, MAX_RULES
 from nebula.cluster.access.quotas import MAX_ROWS, Entity
@@ -20,6 +21,8 @@ from nebula.cluster.configs import DELETION_PROTECTION, RESTORING, SET_BY_NEBULA
 from nebula.cluster.group_configs import validate_group
 from nebula.cluster.mirrors import MIRROR
 from nebula.errors.words import format_count
+from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, topic_name_part
+from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
 
 V = TypeVar("V")
@@ -154,7 +157,7 @@ class Planner:
         if declared is None:
             return topic.configs
         kept = {key: value for key, value in topic.configs.items() if not self._prune or key in SET_BY_NEBULA}
-        return kept | declared.configs
+        return kept | _topic_configs_of_workers(name, topic.configs) | declared.configs
 
     def topics(self) -> Iterator[ClusterChange]:
         for name, declared in self._file.topics.items():
@@ -181,7 +184,7 @@ class Planner:
             raise Mistake(path, str(wrong)) from None
 
     def _topic_configs(self, name: str, declared: DeclaredTopic, topic: ExistingTopic) -> Iterator[ClusterChange]:
-        if not (edits := self._edits(topic.configs, declared.configs)):
+        if not (edits := self._edits(topic.configs, _topic_configs_of_workers(name, topic.configs) | declared.configs)):
             return
         path, own = ("topics", name), edited(topic.configs, edits)
         self._check_together(path, own)
@@ -207,7 +210,7 @@ class Planner:
     def groups(self) -> Iterator[ClusterChange]:
         for name, wanted in self._file.groups.items():
             now, path = self._state.groups.get(name, {}), ("groups", name)
-            if edits := self._edits(now, wanted):
+            if edits := self._edits(now, _group_configs_of_workers(name, now) | wanted):
                 try:
                     if self._default_edits:  # otherwise the cluster validates them
                         validate_group(edited(now, edits), edits, self._defaults, {})
@@ -278,6 +281,20 @@ class Planner:
 
 def edited(now: Mapping[str, V], edits: Mapping[str, V | None]) -> dict[str, V]:
     return {name: value for name, value in {**now, **edits}.items() if value is not None}
+
+
+def _group_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
+    """The group's configs that have the values which its workers set. Without them, failed jobs would be lost."""
+    values = {TOPIC_CONFIG: f"dlq.{topic_name_part(name, 245)}", COPY_CONFIG: "true"}
+    return {key: value for key, value in values.items() if now.get(key) == value}
+
+
+def _topic_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
+    """The configs with which workers create a dead letter topic or a retry topic, as far as the topic has them."""
+    size = {key: value for key, value in now.items() if key == "max.message.bytes"}
+    if is_letter_topic(name, now):
+        return size | {key: value for key, value in LETTER_TOPIC_CONFIGS.items() if now.get(key) == value}
+    return size if name.startswith(RETRY_PREFIX) else {}
 
 
 def _is_safe_between(before: Configs, between: Configs, after: Configs) -> bool:

@@ -46,6 +46,21 @@ class PruningTests(SynchronousTestCase):
             [note.partition(": ")[2] for note in plan.notes], ["1 ACL, 3 configs, 1 quota", "other", "old"]
         )
 
+    def test_the_configs_of_workers_stay_unless_the_file_has_them(self):
+        """If this failed, --prune would turn a queue's dead letters off, or a worker's start would be drift."""
+        name, size = "errors.deadletterqueue.topic.name", {"max.message.bytes": "2000000"}
+        letters = {"errors.deadletterqueue.group.enable": "true", "retention.ms": "-1", **size}
+        queue = {name: "dlq.g", "errors.deadletterqueue.copy.record.enable": "true"}
+        state = cluster({}, {"dlq.g": letters, "retry.g": size, "t": size}, groups={"g": queue, "other": queue})
+        for text, expected in (
+            ('[groups.g]\n[topics."dlq.g"]\n[topics."retry.g"]', []),
+            (f'[groups.g]\nconfigs.{name} = ""', [{name: ""}]),
+            ('[topics."dlq.g"]\nconfigs.retention.ms = 5', [{"retention.ms": "5"}]),
+            ("[topics.t]\n[groups.other]", [dict.fromkeys(size), {name: None}]),
+        ):
+            self.assertEqual([each.value for each in changes(text, state, prune=True)], expected)
+        self.assertEqual(plan_changes(declare("[groups.g]"), state, prune=False).notes, [])
+
     def test_prune_removes_no_topic_no_user_and_no_state_of_a_mirror(self):
         """If this failed, --prune would leave a permission granted, or remove more than the file covers."""
         self.assertEqual(
