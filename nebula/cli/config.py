@@ -72,6 +72,7 @@ def check(file: str) -> None:
 
     from twisted.internet import reactor
 
+    from nebula.broker.control.securing import beyond_loopback, secret_path
     from nebula.broker.disk.system import SYSTEM
     from nebula.broker.settings import load_settings
     from nebula.broker.start_checks import start_checks
@@ -92,6 +93,9 @@ def check(file: str) -> None:
     del settings["given"]  # which of them were set, and none itself
     if found.join and not os.path.exists(found.join):
         settings["join"] = "(hidden)"
+    is_secured = found.join or secret_path(found) or (beyond_loopback(found) and not found.insecure)
+    if "auto_create" not in found.given and (found.auth == "on" or (found.auth == "auto" and is_secured)):
+        settings["auto_create"] = False
     show_one(settings, "table")
 
 

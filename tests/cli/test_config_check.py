@@ -62,6 +62,19 @@ class ConfigCheckTests(SynchronousTestCase):
         ran = nebula("config", "check", self.file('id = "n1"\nsecret_file = "/missing"\ntier = "s3://events/prod"\n'))
         self.assertEqual(ran.code, 1)
 
+    def test_auto_create_is_printed_as_it_takes_effect(self):
+        """Broken: the command says that a node with authentication creates topics, and it does not."""
+        secret = f'secret_file = "{self.file(os.urandom(32).hex())}"'
+        for text, expected in (
+            ("", "yes"),
+            ('auth = "on"', "no"),
+            (secret, "no"),
+            (f'{secret}\nauth = "off"', "yes"),
+            (f"{secret}\nauto_create = true", "yes"),
+        ):
+            ran = nebula("config", "check", self.file(f'id = "n1"\n{text}\n'))
+            self.assertRegex(ran.out, rf"auto_create\s+{expected}\n", text)
+
     def test_a_join_token_is_not_printed(self):
         """Broken: a deployment's log contains a token, which gives full access to the cluster."""
         for token in (TOKEN, TOKEN[1:], TOKEN + "."):
