@@ -153,14 +153,14 @@ nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true since=1 shortcuts=both
   Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
-  the group has committed an offset.
+  the group has committed an offset and, if it has ever had members, to the topic's other partitions too.
 nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=both
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
   deleted first.
 nebula.retention.group.idle.ms long default=604800000 since=1 shortcuts=both
   How long after its last commit a consumer group without members still counts as active. A share group always does.
 nebula.retention.consumed boolean default=false since=1 shortcuts=both
-  Whether to delete records once every group that commits offsets for the partition has consumed them, without waiting for retention.ms or
+  Whether to delete records once every group that commits offsets for the topic has consumed them, without waiting for retention.ms or
   retention.bytes.
 nebula.deletion.protection boolean default=false since=8 shortcuts=both
   If true, nobody can delete the topic or its schedule topic, not even a super user. Its records can still expire or be trimmed.

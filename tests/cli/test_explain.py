@@ -91,6 +91,7 @@ class GroupTests(FakeClusterCase):
     def group(self, assignments, *lags):
         members = [MemberInfo("app-1", "app", "", None, each) for each in assignments]
         self.responses["describe_group"] = GroupInfo("billing", "Stable", "consumer", "range", members)
+        self.responses["offsets"] = {}
         self.responses["group_lag"] = [Lag("orders", n, 0, 9, lag, "", "", age) for n, (lag, age) in enumerate(lags)]
 
     def test_lag_and_unread_partitions(self):

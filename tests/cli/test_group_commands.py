@@ -27,6 +27,7 @@ class GroupTests(FakeClusterCase):
             "group_lag": [Lag(*FIRST, 0, 9, 9, "", "", 2.0), Lag(*SECOND, -1, 4, -1, "", "", None)],
             "reset_group": {FIRST: 12, SECOND: 12},
             "remove_group_member": MEMBER,
+            "offsets": {},
         }
 
     def test_delete_needs_yes(self):

@@ -9,7 +9,7 @@ from typing import Any
 from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import groups, topics
+from nebula.cli import groups, health, topics
 from nebula.cli.cluster import list_groups
 from nebula.cli.groups import ASKED, sums
 from nebula.client.core.groups import GroupCalls
@@ -36,6 +36,9 @@ class Cluster:
         rows[-1]["lag"] = None
         return {"at": 1.0, "rows": rows[(page - 1) * 500 : page * 500]}
 
+    def describe_group(self, name: str) -> Any:
+        return SimpleNamespace(kind="")
+
     def group_lag(self, name: str, seconds: bool) -> list[Any]:
         self.asked.append(name)
         return [SimpleNamespace(lag=7, seconds=2.0)]
@@ -51,10 +54,31 @@ class UnknownLagTests(SynchronousTestCase):
         ):
             cluster = Cluster(1)
             cluster.group_lag = lambda *_, rows=partitions, **__: [
-                SimpleNamespace(lag=lag, seconds=age) for lag, age in rows
+                SimpleNamespace(lag=lag, seconds=age, end=9) for lag, age in rows
             ]
             (row,) = sums(cluster, cluster.names)
             self.assertEqual((row["lag"], row["seconds"]), expected)
+
+
+class AddedPartitionTests(SynchronousTestCase):
+    def test_their_records_are_lag(self):
+        """Broken: a stopped group looks up to date, although records wait in partitions that were added since."""
+        with Broker() as broker:
+            client = broker.client()
+            client.create_topic("t", 1)
+            client.publish("t", None, "old")
+            with client.consume("t", group="g") as records:
+                next(records)
+            client.reset_group("g", "t", "latest")
+            client.reset_group("manual", "t", "latest")
+            client.add_partitions("t", 2)
+            broker.client().publish("t", None, "new", partition=1)
+            for fetch_report in (health.fetch_report, lambda *_: None):
+                self.patch(health, "fetch_report", fetch_report)
+                self.assertEqual([row[1:5] for row in health.group_lag(client, "g")[0]], [(0, 1, 1, 0), (1, -1, 1, 1)])
+                self.assertEqual([row["lag"] for row in sums(client, ["g", "manual"])], [1, 0])
+            client.offsets = lambda _topic: {0: (0, 1), 1: (-1, -1)}
+            self.assertIsNone(sums(client, ["g"])[0]["lag"])
 
 
 class AlterTests(SynchronousTestCase):

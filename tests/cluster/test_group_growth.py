@@ -147,7 +147,7 @@ class CoordinatorTests(SynchronousTestCase):
             group, reports = ShareGroup("g", ShareGroupSettings(), host), GroupReports.__new__(GroupReports)
             parts = [PartitionLag("g", name, number, 0, 1, 0.0) for name in host.topics for number in range(partitions)]
             reports._by_group, reports._history, reports._coordinators = {"g": parts}, {}, host
-            reports._lag = SimpleNamespace(measured_ms=0)
+            reports._lag = SimpleNamespace(measured_ms=0, partition_count=lambda _topic: partitions)
 
             def begin_and_look() -> None:
                 group.heartbeat(ShareHeartbeat("m", 0, topics=frozenset(host.topics)), host.time, [].append)

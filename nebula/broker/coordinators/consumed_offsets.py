@@ -21,11 +21,13 @@ from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, QueueRo
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.share_state_shard import ShareStateShard
 from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics, unstarted_partitions
 from nebula.broker.process.clock import DatedClock, pause
+from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
 from nebula.broker.upkeep.retention import GroupNeedsQuery
 from nebula.cluster.cleaning import NeededOffsets
-from nebula.cluster.groups.offsets import ROWS_AT_ONCE, Floors, consumed_floors, group_chunks
+from nebula.cluster.groups.offsets import ROWS_AT_ONCE, Floor, Floors, consumed_floors, group_chunks
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.shares.records import TOPIC as STATES
 from nebula.cluster.shares.records import UNKNOWN
@@ -129,7 +131,26 @@ class ConsumedRounds:
         The scan spans several reactor turns."""
         found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
+            # This comes first, so that a partition whose first commit arrives between the scans is in one of them.
+            await self._add_unstarted(shard, since_ms, found)
             for some in group_chunks(list(shard.groups.values())):
                 consumed_floors(some, since_ms, self._cluster.is_current_topic, found)
                 await pause(self._clock)
         return found
+
+    async def _add_unstarted(self, shard: GroupShard, since_ms: int, floors: Floors) -> None:
+        """Lower the floors of the partitions that a group of the shard has yet to start.
+
+        A group that may never read them prevents only deletion by consumption, not by age or size.
+        """
+        pace = TimedPace(Turns(self._clock))
+        for group in list(shard.groups.values()):
+            is_live = group.live or not group.commits or any(row.time_ms >= since_ms for row in group.offsets.values())
+            holds = is_live and reads_whole_topics(group)
+            for partitions in unstarted_partitions(group, self._cluster):
+                async for tp in pace.through(partitions, 4):
+                    floors[tp] = Floor(0 if holds else floors[tp].live if tp in floors else None, 0)
+                if pace.spend(5):
+                    await pace.rest()
+            if pace.spend(5 + len(group.offsets)):
+                await pace.rest()

@@ -25,6 +25,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import LagQuestion, LagResult, measure_lags
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
+from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics, unstarted_partitions
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
@@ -38,6 +39,7 @@ from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.levels import SHARE_SPANS
 from nebula.model import Buffer, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
+from nebula.records.letters import resend_group
 from nebula.records.record import read_records
 from nebula.storage import CorruptLog
 
@@ -61,6 +63,8 @@ MAX_MARKERS = 16
 NO_COMMIT = 1 << 62
 """The offset that stands for a missing commit.
 It is beyond every log, so the leader reports its end and reads nothing."""
+UNSTARTED = -1
+"""The offset of a group in one of its `unstarted_partitions`. It is before every log, so all records count as lag."""
 
 
 class PartitionLag(NamedTuple):
@@ -159,7 +163,8 @@ class LagWatch:
         for row in self.rows():
             labels = (row.group, row.topic, str(row.partition))
             yield "nebula_group_lag_records", labels, row.records
-            yield "nebula_group_lag_seconds", labels, row.seconds
+            if row.group != resend_group(row.topic):  # dead letters have an alert of their own
+                yield "nebula_group_lag_seconds", labels, row.seconds
             yield "nebula_group_stalled_seconds", labels, row.stalled_s
             if row.stalled_s:
                 yield "nebula_group_stalled_offset", labels, max(row.committed, row.start)
@@ -168,10 +173,10 @@ class LagWatch:
         """Measure one group now, without its stalls; None unless all its partitions could be measured.
 
         :param assigned: the partitions that a consumer group's members read.
-            One without a commit gets a row with NO_COMMIT.
+            Those of a topic without any commit get rows with NO_COMMIT.
         """
         pace, keys = TimedPace(Turns(self._clock)), self._shared([group])
-        offsets = dict.fromkeys(assigned, NO_COMMIT)
+        offsets = dict.fromkeys(assigned, NO_COMMIT) | dict.fromkeys(await self._unstarted(group, pace), UNSTARTED)
         async for partition, commit in pace.through(list(group.offsets.items()), 2):
             if commit.offset >= 0 and self._cluster.is_current_topic(partition[0], commit):
                 offsets[partition] = commit.offset
@@ -183,6 +188,20 @@ class LagWatch:
         rows = await self._measure(self._group_by_leader(wanted), pace)
         is_complete = len(rows) == len(wanted) < MAX_GROUP_PARTITIONS
         return await self._with_states(rows, keys, pace) if is_complete else None
+
+    def partition_count(self, name: str) -> int:
+        """The number of a topic's partitions; 0 if it does not exist."""
+        topic = self._cluster.topic(name)
+        return 0 if topic is None else len(topic.partitions)
+
+    async def _unstarted(self, group: AnyGroup, pace: Pace) -> list[tuple[str, int]]:
+        """The partitions without an offset whose records count as the group's lag."""
+        found: list[tuple[str, int]] = []
+        for partitions in unstarted_partitions(group, self._cluster) if reads_whole_topics(group) else ():
+            found += partitions
+            if pace.spend(5 + len(partitions)):
+                await pace.rest()
+        return found
 
     async def _round(self) -> None:
         keys = self._shared([group for shard in self._coordinators.shards() for group in shard.groups.values()])
@@ -325,6 +344,10 @@ class LagWatch:
                     count += 1
                     if leader is not None and count <= MAX_GROUP_PARTITIONS:
                         found.setdefault(leader, []).append((group.name, name, index, committed.offset))
+                async for tp in pace.through(await self._unstarted(group, pace), 8):
+                    count += 1
+                    if count <= MAX_GROUP_PARTITIONS and (leader := self._leader(*tp)) is not None:
+                        found.setdefault(leader, []).append((group.name, *tp, UNSTARTED))
         if count > MAX_GROUP_PARTITIONS and not self._warned:
             self._warned = True
             self.log.warn(

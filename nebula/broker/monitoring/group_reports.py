@@ -10,7 +10,8 @@ from operator import itemgetter
 from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
-from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, LagWatch, PartitionLag
+from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, UNSTARTED, LagWatch, PartitionLag
+from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics
 from nebula.broker.monitoring.health_checks import describe_inactive_group
 from nebula.broker.monitoring.lag_history import HISTORY_S, MAX_HISTORY_POINTS, LagPoint, series, trend
 from nebula.broker.monitoring.report_types import DetailedGroupReport, GroupFigures, GroupReport
@@ -114,6 +115,9 @@ class GroupReports:
         partition_counts = Counter(
             map(itemgetter(0), group.partitions if isinstance(group, ShareGroup) else group.offsets)
         )
+        if reads_whole_topics(group):
+            for topic, count in partition_counts.items():
+                partition_counts[topic] = max(count, self._lag.partition_count(topic))
         by_topic: dict[str, list[PartitionLag]] = {
             topic: [] for topic in sorted({*partition_counts, *(group.subscribed() or ())})
         }
@@ -227,7 +231,7 @@ class GroupReports:
             "members": [_member(row, assignments[row["member"]], member_lags) for row in description["members"]],
             "partitions": [
                 _partition(each, committed.get(each), lags.get(each), owners.get(each), ends.get(each))
-                for each in sorted({*committed, *owners})
+                for each in sorted({*committed, *owners, *lags})
             ],
             "rebalances": description["rebalances"],
             "waits_for": description["waits_for"],
@@ -241,12 +245,14 @@ def _updated_lags(group: AnyGroup, measured: list[PartitionLag]) -> list[Partiti
     """The measured lags, allowing for offsets that were committed or deleted since."""
     if isinstance(group, ShareGroup):
         partitions = group.partitions
-        return [each for each in measured if (each.topic, each.partition) in partitions]
+        return [each for each in measured if (each.topic, each.partition) in partitions or each.committed == UNSTARTED]
     found = []
     for each in measured:
         committed = group.offsets.get((each.topic, each.partition))
         if committed is not None:
             found.append(each if committed.offset == each.committed else _with_commit(each, committed.offset))
+        elif each.committed == UNSTARTED:
+            found.append(each)
     return found
 
 
@@ -350,7 +356,7 @@ def _partition(
     return {
         "topic": tp[0],
         "partition": tp[1],
-        "committed": committed,
+        "committed": None if committed == UNSTARTED else committed,
         "end": lag.end if lag is not None else end,
         "lag": lag.records if lag is not None else None,
         "seconds": round(lag.seconds, 1) if lag is not None else None,

@@ -8,6 +8,7 @@ from nebula.broker.coordinators import consumer_groups, shard
 from nebula.broker.coordinators.calls import reset_share_states
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
+from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.shares.partition import ShareRefused
@@ -136,6 +137,40 @@ class PositionTests(QueueTestCase):
         self.assertEqual(self.needs(), (True, 1, 1))
         self.assertEqual(self.consumed().queues(TopicPartition("t", 0)), [("g", 1, 1)])
 
+    def consume_added_partition(self):
+        """Give only the group "other" an offset in t-1, as if it was added while the rest were stopped."""
+        rows = [{"partition_index": 1, "committed_offset": 5}]
+        self.assert_ok(self.ask("OffsetCommit", 9, group_id="other", topics=[{"name": "t", "partitions": rows}]))
+        return TopicPartition("t", 1)
+
+    def test_a_consumer_group_holds_an_added_partition(self):
+        """If this failed, records that one group has consumed would be deleted before a stopped group reads them."""
+        self.commit(3)
+        added, group = self.consume_added_partition(), self.node.groups.shard("c").groups["c"]
+        for group.protocol_type, self.now_ms, live in (("", 1000, 5), ("consumer", 1000, 0), ("consumer", 9000, None)):
+            self.assertEqual(self.consumed().needs(100, added), (True, live, 0))
+
+    def test_a_queue_holds_an_added_partition(self):
+        """If this failed, retention would delete the jobs in a partition that was added while no worker ran."""
+        self.reset(3)
+        added = self.consume_added_partition()
+        self.assertEqual(self.consumed().needs(100, added), (True, 0, 0))
+
+    def test_a_round_measures_an_added_partition(self):
+        """If this failed, the console and the metrics would omit it, or a total without it would pass as complete."""
+        node = self.node
+        self.commit(3)
+        self.reset(3)
+        node.groups.shard("c").groups["c"].protocol_type = "consumer"
+        self.consume_added_partition()
+        for result, total, rows in (((9, 1.0, 2), 7, [(3, 0), (None, 7)]), (None, None, [(3, 0)])):
+            watch = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
+            watch.here = lambda asks, added=result: [added if index else (3, 0.0, 0) for _topic, index, _at in asks]
+            self.wait(watch.settled(1))
+            for report in map(GroupReports(node.groups, watch, node.clock.wall_ms).describe, "cg"):
+                self.assertEqual([(row["committed"], row["lag"]) for row in report["partitions"]], rows)
+                self.assertEqual(report["lag"], total)
+
     def test_an_unreachable_coordinator_makes_the_result_unknown(self):
         """If this failed, retention would overlook the groups of a node that is down."""
         for name in (OFFSETS, SHARE_STATES):
@@ -162,7 +197,7 @@ class PositionTests(QueueTestCase):
         spans = [StoredSpan(0, 1, RecordState.AVAILABLE, 1, 5000), StoredSpan(1, 2, RecordState.ACKNOWLEDGED, 1)]
         self.reset(0, spans=pack_spans(spans))
         for self.now_ms, delayed, seconds in ((1000, 1, 0.7), (5000, 0, 4.9)):
-            (row,) = self.lag("g")
+            row, _unstarted = self.lag("g")
             self.assertEqual((row.records, row.delayed, row.seconds, row.lock_limit), (2, delayed, seconds, 0))
 
     def test_a_partial_measurement_is_none(self):

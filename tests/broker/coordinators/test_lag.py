@@ -33,6 +33,7 @@ class LagTests(test_health.StandIn):
             ("gone", 0): Committed(1, 1, "", 0),
         }
         self.group = SimpleNamespace(name="g", offsets=offsets, members={}, since_ms=0, subscribed=lambda: {"t"})
+        self.group.protocol_type = "consumer"
         shards = [SimpleNamespace(groups={"g": self.group})]
         coordinators: Any = SimpleNamespace(shards=lambda: shards)
         clock: Any = self.clock
@@ -50,6 +51,14 @@ class LagTests(test_health.StandIn):
         rows = {row.partition: (row.group, row.topic, row.records, row.seconds) for row in self.watch.rows()}
         self.assertEqual(rows, {0: ("g", "t", 6, 96.0), 1: ("g", "t", 0, 0.0)})
         self.assertEqual(self.calls, [("n2", "lags", [("t", 0, 4)])])
+
+    def test_the_group_of_a_resend_has_no_age(self) -> None:
+        """If this failed, dead letters that arrive after a resend would also fire NebulaGroupLag."""
+        for self.group.name, expected in (("t-resent", False), ("other-resent", True)):
+            self.clock.advance(ROUND_S)
+            names = {name for name, _labels, _value in self.watch.samples()}
+            self.assertIn("nebula_group_lag_records", names)
+            self.assertEqual("nebula_group_lag_seconds" in names, expected)
 
     def test_a_leader_measures_in_slices(self) -> None:
         """If this failed, a group with many partitions would stall their leaders at each measurement,

@@ -232,6 +232,8 @@ class RetryTests(FailureCase):
         append(self.node, "orders", b"delayed", b"delayed", b"ready")
         delayed = StoredSpan(0, 2, RecordState.AVAILABLE, 1, self.node.clock.wall_ms() + 3_600_000)
         partitions = [{"partition_index": 0, "start_offset": 0, "spans": pack_spans([delayed])}]
+        others = range(1, len(self.node.cluster.topic("orders").partitions))
+        partitions += [{"partition_index": index, "start_offset": 0} for index in others]
         body = {"group_id": "mailers", "topics": [{"topic_name": "orders", "partitions": partitions}]}
         request = wire.Request(wire.NUMBERS["AlterShareGroupOffsets"], 0, 1, "test", body)
         finish(self.node, maybeDeferred(self.node.calls.dispatch, request, ROOT))

@@ -123,6 +123,7 @@ class GroupReportTests(SynchronousTestCase):
         self.lag = SimpleNamespace(
             rows=lambda: self.lags, settled=succeed, measured_at=node.groups.now(), measured_ms=10**9
         )
+        self.lag.partition_count = lambda _topic: 1
         self.reports = GroupReports(node.groups, self.lag, node.wall_ms)
 
     def commit(self, offset):

@@ -45,6 +45,7 @@ class GrowthTests(SynchronousTestCase):
         watch = SimpleNamespace(
             settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0, measured_ms=0
         )
+        watch.partition_count = lambda _topic: 1
         reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), watch, int)
 
         def make() -> None:

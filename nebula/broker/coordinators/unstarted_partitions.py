@@ -1,0 +1,31 @@
+"""Finds the partitions in which a group has no offset, although it has one in another partition of their topic.
+
+They are usually partitions that were added while the group was stopped. Lag and retention count their records as
+unconsumed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.consumer_groups import AnyGroup
+from nebula.cluster.groups.offsets import PartitionKey
+from nebula.cluster.groups.share import ShareGroup
+
+
+def reads_whole_topics(group: AnyGroup) -> bool:
+    """Whether the group's consumers subscribe to topics. Consumers that never join it choose their own partitions."""
+    return bool(group.protocol_type)
+
+
+def unstarted_partitions(group: AnyGroup, cluster: ClusterView) -> Iterator[list[PartitionKey]]:
+    """Yield the group's unstarted partitions for each of its topics. The caller may pause between topics."""
+    if isinstance(group, ShareGroup):
+        for topic_id, known in list(group.initialized.items()):
+            if (topic := cluster.topic(None, topic_id)) is not None:
+                yield [(topic.name, index) for index in range(len(topic.partitions)) if index not in known.partitions]
+        return
+    for name, row in {tp[0]: row for tp, row in group.offsets.items()}.items():
+        if (topic := cluster.topic(name)) is not None and cluster.is_current_topic(name, row):
+            yield [tp for index in range(len(topic.partitions)) if (tp := (name, index)) not in group.offsets]
