@@ -68,15 +68,15 @@ round of twice that length, and less by the square after a shorter one. Pauses o
 and must not end the fast path's own syncs."""
 
 
-class _SlowRounds:
-    """Tracks whether rounds take at least some time: from when nearly all of the latest did,
+class _SlowFlushes:
+    """Tracks whether flushes take at least some time: from when nearly all of the latest did,
     until half of them are quicker."""
 
     def __init__(self, seconds: float, local_s: float = 0.0) -> None:
-        """After a round below `local_s`, slow ones are not usual for `LOCAL_FLUSH_MEMORY` rounds."""
+        """After a flush below `local_s`, slow ones are not usual for `LOCAL_FLUSH_MEMORY` flushes."""
         self._seconds, self._local_s = seconds, local_s
         self._latest = 0
-        """A bit for each round."""
+        """A bit for each flush."""
         self._since_local = LOCAL_FLUSH_MEMORY
         self.are_usual = False
 
@@ -183,12 +183,11 @@ class GroupCommit:
         self._sync = sync or system.files.fdatasync
         self._inline_bytes = inline_bytes
         self._syncfs = FileSystemSync(sync_system, system.files)
-        self._slow = 0
-        """A bit for each of the latest small rounds: did it take `QUICK_S`?"""
-        self._overlapped_flushes = _SlowRounds(OVERLAPPED_FLUSH_S, LOCAL_FLUSH_S)
-        self._slow_flushes = _SlowRounds(SLOW_FLUSH_S)
-        self._slow_bulk = _SlowRounds(QUICK_S)
-        """The other small rounds. On a disk with little bandwidth they are slow, although most rounds are quick."""
+        self._slow = self._slow_bulk = 0
+        """A bit for each of the latest small rounds: did it take `QUICK_S`? Slow rounds that are no flushes count only
+        in the second, because a disk with little bandwidth may still flush quickly."""
+        self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S, LOCAL_FLUSH_S)
+        self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
         self._latest_flushes: deque[float] = deque(maxlen=LATEST)
         self._min_inline_bytes, self._max_inline_bytes = 0, inline_bytes
         self._wary_until = float("-inf")
@@ -310,9 +309,10 @@ class GroupCommit:
             self._latest_flushes.append(seconds)
             self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
         else:
-            self._slow_bulk.observe(seconds)
-            self._max_inline_bytes = FLUSH_BYTES if self._slow_bulk.are_usual else self._inline_bytes
-        self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
+            self._slow_bulk = (self._slow_bulk << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
+            self._max_inline_bytes = FLUSH_BYTES if 2 * self._slow_bulk.bit_count() > LATEST else self._inline_bytes
+        if nbytes < FLUSH_BYTES or seconds < QUICK_S:
+            self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
             self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple, Protocol
 from twisted.logger import Logger
 
 from nebula.broker.disk.files import RealFile
+from nebula.broker.process.turns import MAX_POSTPONED_S
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -242,9 +243,9 @@ class AttachedReplicas:
         """Return whether replicas are still waiting to be attached or refreshed."""
         return bool(self._detached or (self._has_due_refreshes and self._stale))
 
-    def attach_detached(self, now: float) -> None:
-        """Attach what can be attached."""
-        if self._stale and now >= self._next_refresh:
+    def attach_detached(self, now: float, *, is_turn_busy: bool = False) -> None:
+        """Attach what can be attached. Refreshes that are due wait briefly for a turn that is not busy."""
+        if self._stale and now >= self._next_refresh + is_turn_busy * MAX_POSTPONED_S / 2:
             self._refresh_oldest(now)
         self.follow_up()
         if self._drain.space.full:

@@ -39,7 +39,7 @@ from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.statistics import UnreportedCounters
 from nebula.broker.replicas.sync_scheduler import SyncScheduler
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
-from nebula.native.boundary import DeferredEntries
+from nebula.native.boundary import DeferredEntries, JournalLease
 from nebula.storage import CorruptLog
 from nebula.storage.chain import Chain
 from nebula.storage.journal import NO_ENTRIES, JournaledLogs, NodeJournal
@@ -220,6 +220,10 @@ class Drain:
         if not self._rounds.in_flight:
             self.soon()
 
+    def lease_journal(self) -> JournalLease | None:
+        """See `NodeJournal.lease`. Without a lease, deferred batches wait for the end of the round in flight."""
+        return None if self._rounds.in_flight else self.journal.lease()
+
     def is_sync_assured(self, replica: Replica) -> bool:
         """Whether everything that `replica` has written will be durable once no sync round is in flight."""
         return replica.log.chain.is_handed_out or (self._rounds.in_flight and replica in self._writes)
@@ -357,7 +361,7 @@ class Drain:
         while is_due and not (self._rounds.in_flight or self.stopped):
             fast_path = self.fast_path if self._has_deferred else None
             self._has_deferred = False
-            if _size(self._writes) > self._rounds.round_bytes:
+            if self._rounds.is_bulk(_size(self._writes)):
                 writes, fast_path = self._take_some_writes(fast_path), None
             else:
                 writes, self._writes = self._writes, {}

@@ -29,6 +29,7 @@ from twisted.logger import Logger
 from nebula import native
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.process.counters import Histogram, Sample
+from nebula.broker.process.turns import BUSY_TURN_S
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.drain import Drain
@@ -315,7 +316,8 @@ class FastPath:
             self.take_clients_back()
             self.partitions.check_topics()
         self._check_writable()
-        self.partitions.attach_detached(self._seconds())
+        now = self._seconds()
+        self.partitions.attach_detached(now, is_turn_busy=now - self.woke_at > BUSY_TURN_S)
         if self._offered:
             offered, self._offered = self._offered, {}
             for connection, attach in offered.items():
@@ -363,7 +365,7 @@ class FastPath:
             self._drain.disk_failed(error)
 
     def _run(self, wait: Callable[..., Any], *args: Any) -> None:
-        lease = self._drain.journal.lease()
+        lease = self._drain.lease_journal()
         deferrable = MAX_DEFERRED_BYTES if self._drain.journal.is_open else 0
         limits = WaitLimits(
             self._wall_ms(),

@@ -23,8 +23,10 @@ Log = TypeVar("Log")
 
 LIGHT_BYTES = 32 << 10
 """A log with at most so many unsynced bytes is light. That is a commit of about 300 offsets."""
-ROUND_S, LIGHT_ROUNDS_PER_ROUND = 0.05, 20
+ROUND_S, LIGHT_ROUNDS_PER_ROUND = 0.1, 20
 """A round of bulk data should last so long, and at least as long as so many light ones."""
+SHORT_ROUND = 0.25
+"""Light writes do not overtake less than this share of a round."""
 MAX_GROWTH = 10
 """The largest factor between a round's bytes and the size that it justifies."""
 LIGHT_MEMORY_S = 10.0
@@ -37,17 +39,21 @@ class SyncScheduler:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self.round_bytes = FLUSH_BYTES
-        """The bytes that the disk syncs in one round. Fewer need no `choose`."""
+        """The bytes that the disk syncs in one round."""
         self.in_flight = False
         self._nbytes, self._began = 0, 0.0
         self._light_round_s, self._light_round_at = 0.0, -inf
         self._rounds, self._overtaking_round = 0, -1
         """The numbers of the latest round, and of the latest one in which light writes have overtaken others."""
 
+    def is_bulk(self, nbytes: int) -> bool:
+        """Return whether a sync of so many bytes would delay light writes. Otherwise it needs no `choose`."""
+        return nbytes > max(FLUSH_BYTES, SHORT_ROUND * self.round_bytes)
+
     def choose(self, sizes: Mapping[Log, int]) -> list[Log]:
         """Return the logs to sync now. `sizes` has the unsynced bytes of each waiting log, oldest first."""
         chosen = [log for log, size in sizes.items() if size <= LIGHT_BYTES]
-        if chosen and self._rounds != self._overtaking_round:
+        if any(map(sizes.get, chosen)) and self._rounds != self._overtaking_round:
             self._overtaking_round = self._rounds + 1
             return chosen
         if self._clock() > self._light_round_at + LIGHT_MEMORY_S:

@@ -62,7 +62,7 @@ void overlap_continue(FastPath *fp) {
     if (!fp->deferred_bytes || fp->journal.bytes_in_flight || has_failed(fp)) {
         return;
     }
-    if (!overlap_is_possible(fp)) { /* without a lease a frame of Python's is in flight, and its end wakes Python */
+    if (!overlap_is_possible(fp)) { /* without a lease a round of Python's is in flight, and its end wakes Python */
         fp->needs_python |= fp->journal.has_lease;
     } else if (!fp->needs_python || !fp->journal.frames) { /* rule 3 */
         begin_frame(fp);

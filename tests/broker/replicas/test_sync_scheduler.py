@@ -19,6 +19,7 @@ class DrainTests(SynchronousTestCase):
         node, syncs, committed = ManualHost(), SyncsWhenTold(), []
         replicas = [node.open(group, 1 << 22) for group in range(1, 6)]
         self.patch(node.drain, "_log_syncs", syncs)
+        self.patch(node.drain.journal, "lease", lambda: "a lease")
 
         def append(number, size):
             data = build_batch([(None, bytes(size), (), 0)])
@@ -34,10 +35,12 @@ class DrainTests(SynchronousTestCase):
 
         for number in range(1, 5):
             append(number, BULK)
+        self.assertIsNone(node.drain.lease_journal(), "the fast path would return to Python in a busy loop")
         for number in range(1, 4):
             append(0, 100)
             self.assertEqual([end_round(ROUND_S), end_round(0.001)], [[number], [0]])
         self.assertEqual((end_round(ROUND_S), syncs.under_way), ([4], []))
+        self.assertEqual(node.drain.lease_journal(), "a lease")
 
 
 class SchedulerTests(SynchronousTestCase):
