@@ -106,7 +106,8 @@ def _with_unstarted(client: Any, name: str, lags: list[Lag]) -> list[Lag]:
     """Add the lag in the partitions without an offset, as `nebula.broker.coordinators.lag` does."""
     from nebula.client import Lag
 
-    if not client.describe_group(name).kind:  # its consumers choose their own partitions
+    group = client.describe_group(name)
+    if group.members or not group.kind:
         return lags
     rows = {(each.topic, each.partition): each for each in lags}
     for topic in {each.topic for each in lags if each.committed >= 0}:

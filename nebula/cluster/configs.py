@@ -153,7 +153,7 @@ nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true since=1 shortcuts=both
   Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
-  the group has committed an offset and, if it has ever had members, to the topic's other partitions too.
+  the group has committed an offset and, once its members have left, to the topic's other partitions too.
 nebula.retention.group.bytes long default=1073741824 low=-1 since=1 shortcuts=both
   Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
   deleted first.

@@ -37,7 +37,7 @@ class Cluster:
         return {"at": 1.0, "rows": rows[(page - 1) * 500 : page * 500]}
 
     def describe_group(self, name: str) -> Any:
-        return SimpleNamespace(kind="")
+        return SimpleNamespace(kind="", members=[])
 
     def group_lag(self, name: str, seconds: bool) -> list[Any]:
         self.asked.append(name)

@@ -21,7 +21,7 @@ from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, QueueRo
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.coordinators.share_state_shard import ShareStateShard
 from nebula.broker.coordinators.share_states import ShareStates
-from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics, unstarted_partitions
+from nebula.broker.coordinators.unstarted_partitions import needs_unstarted, unstarted_partitions
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
@@ -146,7 +146,7 @@ class ConsumedRounds:
         pace = TimedPace(Turns(self._clock))
         for group in list(shard.groups.values()):
             is_live = group.live or not group.commits or any(row.time_ms >= since_ms for row in group.offsets.values())
-            holds = is_live and reads_whole_topics(group)
+            holds = is_live and needs_unstarted(group)
             for partitions in unstarted_partitions(group, self._cluster):
                 async for tp in pace.through(partitions, 4):
                     floors[tp] = Floor(0 if holds else floors[tp].live if tp in floors else None, 0)

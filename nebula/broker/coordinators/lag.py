@@ -25,7 +25,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import LagQuestion, LagResult, measure_lags
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.share_states import ShareStates
-from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics, unstarted_partitions
+from nebula.broker.coordinators.unstarted_partitions import needs_unstarted, unstarted_partitions
 from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
@@ -51,7 +51,7 @@ ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
 SLICE_S, PAIRS_PER_STEP = 0.001, 2
 """Seconds for which a leader measures in one reactor turn, and the pairs after which it checks that."""
-MAX_SLICED_S = 1.0
+MAX_SLICED_S = 3.0
 """Seconds after which a busy leader measures the rest at once, so that the request does not time out."""
 
 MAX_PARSED_RECORDS, MAX_PARSED_BYTES = 5_000, 4 << 20
@@ -197,7 +197,7 @@ class LagWatch:
     async def _unstarted(self, group: AnyGroup, pace: Pace) -> list[tuple[str, int]]:
         """The partitions without an offset whose records count as the group's lag."""
         found: list[tuple[str, int]] = []
-        for partitions in unstarted_partitions(group, self._cluster) if reads_whole_topics(group) else ():
+        for partitions in unstarted_partitions(group, self._cluster) if needs_unstarted(group) else ():
             found += partitions
             if pace.spend(5 + len(partitions)):
                 await pace.rest()

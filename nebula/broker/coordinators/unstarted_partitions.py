@@ -14,9 +14,10 @@ from nebula.cluster.groups.offsets import PartitionKey
 from nebula.cluster.groups.share import ShareGroup
 
 
-def reads_whole_topics(group: AnyGroup) -> bool:
-    """Whether the group's consumers subscribe to topics. Consumers that never join it choose their own partitions."""
-    return bool(group.protocol_type)
+def needs_unstarted(group: AnyGroup) -> bool:
+    """Whether the group is stopped, and its consumers subscribe to topics. Those that never join it choose their own
+    partitions. A running consumer may have skipped a partition's records, and commits only after the next one."""
+    return bool(group.protocol_type) and not group.members
 
 
 def unstarted_partitions(group: AnyGroup, cluster: ClusterView) -> Iterator[list[PartitionKey]]:

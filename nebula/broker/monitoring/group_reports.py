@@ -11,7 +11,7 @@ from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, UNSTARTED, LagWatch, PartitionLag
-from nebula.broker.coordinators.unstarted_partitions import reads_whole_topics
+from nebula.broker.coordinators.unstarted_partitions import needs_unstarted
 from nebula.broker.monitoring.health_checks import describe_inactive_group
 from nebula.broker.monitoring.lag_history import HISTORY_S, MAX_HISTORY_POINTS, LagPoint, series, trend
 from nebula.broker.monitoring.report_types import DetailedGroupReport, GroupFigures, GroupReport
@@ -115,7 +115,7 @@ class GroupReports:
         partition_counts = Counter(
             map(itemgetter(0), group.partitions if isinstance(group, ShareGroup) else group.offsets)
         )
-        if reads_whole_topics(group):
+        if needs_unstarted(group):
             for topic, count in partition_counts.items():
                 partition_counts[topic] = max(count, self._lag.partition_count(topic))
         by_topic: dict[str, list[PartitionLag]] = {

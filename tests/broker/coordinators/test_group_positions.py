@@ -1,6 +1,7 @@
 """The stored states of share groups, and the positions of groups as retention and lag see them."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 
@@ -149,6 +150,14 @@ class PositionTests(QueueTestCase):
         added, group = self.consume_added_partition(), self.node.groups.shard("c").groups["c"]
         for group.protocol_type, self.now_ms, live in (("", 1000, 5), ("consumer", 1000, 0), ("consumer", 9000, None)):
             self.assertEqual(self.consumed().needs(100, added), (True, live, 0))
+
+    def test_a_running_group_may_have_skipped_a_partition(self):
+        """If this failed, a consumer that began at the end of an idle partition would lag there forever."""
+        self.commit(3)
+        added, group = self.consume_added_partition(), self.node.groups.shard("c").groups["c"]
+        group.protocol_type, group.members["m"] = "consumer", Mock()
+        self.assertEqual(self.consumed().needs(100, added), (True, 5, 0))
+        self.assertEqual([row.partition for row in self.lag("c")], [0])
 
     def test_a_queue_holds_an_added_partition(self):
         """If this failed, retention would delete the jobs in a partition that was added while no worker ran."""
