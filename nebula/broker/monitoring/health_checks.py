@@ -320,8 +320,10 @@ class HealthChecks:
 
     def _inactive_groups(self) -> Iterator[HealthProblem]:
         lags: dict[str, list[PartitionLag]] = {}
-        for row in self._lag.rows():
-            if row.records:
+        rows = self._lag.rows()
+        behind = {row.group for row in rows if row.seconds >= UNREAD_S}
+        for row in rows if behind else ():
+            if row.group in behind and row.records:
                 lags.setdefault(row.group, []).append(row)
         now_ms = self._clock.wall_ms()
         for shard in self._groups.shards():

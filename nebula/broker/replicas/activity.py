@@ -7,7 +7,7 @@ it depends on the traffic, not on the number of partitions.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice, takewhile
+from itertools import takewhile
 
 from nebula.broker.replicas.replica import Replica
 
@@ -67,9 +67,10 @@ class Activity:
         """Queue a leader for a check of its followers, unless it is queued already."""
         self._watched.setdefault(replica, self._clock())
 
-    def take_watched(self, until: float, limit: int) -> list[tuple[Replica, float]]:
-        """Remove and return up to `limit` leaders that were queued at or before `until`, each with that time."""
-        due = list(islice(takewhile(lambda row: row[1] <= until, self._watched.items()), limit))
-        for replica, _queued_at in due:
-            del self._watched[replica]
-        return due
+    def take_watched(self, until: float) -> tuple[Replica, float] | None:
+        """Remove and return the first leader, and when it was queued; None if that was after `until`."""
+        first = next(iter(self._watched.items()), None)
+        if first is None or first[1] > until:
+            return None
+        del self._watched[first[0]]
+        return first

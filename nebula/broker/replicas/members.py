@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from nebula.model import Position, Voter
+from nebula.model import Offset, Position, Voter
 from nebula.raft.interface import RaftMemberChanges
 
 MAX_LAG = 0.5
@@ -93,14 +93,15 @@ class Members:
         """
         return self._raft.progress(voter) >= self.sample_commit()
 
-    def sample_commit(self) -> Position:
-        """Record the present commit. Return the latest sample that is `MAX_LAG` old, or else the oldest."""
-        raft, now, samples = self._raft, self._clock(), self._commits
+    def sample_commit(self, offset: Offset | None = None) -> Position:
+        """Record the present commit. Return the latest sample that is `MAX_LAG` old, or else the oldest.
+        A caller that knows the commit's `offset` in this term saves a refresh."""
+        raft, now, samples = self._raft if offset is None else self._node, self._clock(), self._commits
         if not raft.serving:
             return raft.commit
         timeout = raft.settings.election_timeout
         if not samples or samples[-1][0] <= now - raft.settings.heartbeat / 2 or samples[-1][1].term != raft.term:
-            samples.append((now, raft.commit))
+            samples.append((now, raft.commit if offset is None else Position(raft.term, offset)))
         while len(samples) > 1 and (
             samples[1][0] <= now - MAX_LAG * timeout
             or samples[0][0] < now - MAX_SAMPLE_AGE * timeout

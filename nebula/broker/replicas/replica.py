@@ -27,7 +27,7 @@ from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
-from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, statistics_of
+from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
 from nebula.cluster.topics import INTERNAL, Topic
@@ -235,10 +235,23 @@ class Replica(ReplicaState):
             return None
         return fast_path.peek(self)
 
+    def _peek_counters(self) -> UnreportedCounters | None:
+        fast_path = self._drain.fast_path if self.take_progress is not None else None
+        return fast_path.peek_counters(self) if fast_path is not None else None
+
+    def peek_replicated_end(self) -> Offset | None:
+        """A leader's end, if the fast path has new records, and every member has all of them; otherwise None.
+        It is also None for a compacted log, whose followers need to hear of the compaction's progress."""
+        lead = self._raft.lead
+        counters = (self._peek_counters() or NOTHING_UNREPORTED)[0]
+        if lead is None or not counters.nbytes or counters.commit < counters.end_offset or self._log.compacted:
+            return None
+        matches = [match for _sender, match, _round in counters.replies]
+        return counters.end_offset if matches.count(counters.end_offset) == len(lead.peers) else None
+
     def statistics(self) -> ReplicaStatistics:
         """Return the current figures for monitoring. An attached replica needs no refresh for that."""
-        fast_path = self._drain.fast_path if self.take_progress is not None else None
-        unreported = fast_path.peek_counters(self) if fast_path is not None else None
+        unreported = self._peek_counters()
         if unreported is None:
             self.refresh()
         return statistics_of(self._raft, self._log, self._produced, self._fetched, unreported or NOTHING_UNREPORTED)

@@ -52,6 +52,7 @@ from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.rounds import MAX_SLICE_S
 from nebula.model import GroupID, Offset, Position, Term, Voter
 from nebula.raft import RaftSettings
 from nebula.raft.interface import LeaderView
@@ -63,7 +64,7 @@ T = TypeVar("T")
 MAX_ROWS = 500
 """Groups in one call: about 20 kB, and a few milliseconds on either side."""
 CHECKS_PER_S = 80
-"""A check takes a leader's progress from the fast path, which costs tens of microseconds. The more leaders have
+"""A check may take a leader's progress from the fast path, which costs tenths of a millisecond. The more leaders have
 traffic, the longer each waits for its check, to keep to this rate. By then the next append has usually
 carried the commit."""
 MIN_CHECKS_PER_TICK, CHECK_TICKS = 8, 16
@@ -110,6 +111,8 @@ class SteadyGroups(ReplicaListener):
         self.stalled: dict[Replica, None] = {}
         """Leaders that were found with uncommitted records and a stalled follower.
         The fitness checks take them from here."""
+        self._checked_ends: dict[Replica, Offset] = {}
+        """The ends of the leaders whose latest check made no refresh."""
         self._to_audit: deque[GroupID] = deque()
         self._audit_at = clock() + AUDIT_S
         self._lonely_at = self._ticked_at = 0.0
@@ -129,11 +132,9 @@ class SteadyGroups(ReplicaListener):
         share = min(1.0, (now - self._ticked_at) / USUAL_TICK_S) if watched > MANY_WATCHED else 1.0
         self._ticked_at = now
         delay = min(max(self._heartbeat, watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
-        due = self._activity.take_watched(now - delay, ceil(share * max(watched, MANY_WATCHED) / CHECK_TICKS))
+        self._check_some(now, delay, ceil(share * max(watched, MANY_WATCHED) / CHECK_TICKS))
         if not self._replicas.allows_steady:
             return
-        for replica, queued_at in due:
-            self._check_followers(replica, queued_at, now)
         if now >= self._lonely_at:
             self._lonely_at = now + self._timeout / 5
             self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
@@ -181,8 +182,23 @@ class SteadyGroups(ReplicaListener):
         lead = replica.raft.lead
         return voter.node not in self._presence.opening or (lead is not None and lead.streams_to(voter))
 
+    def _check_some(self, now: float, delay: float, limit: int) -> None:
+        """Check the leaders that have waited for `delay`. After a slice, continue only with those that are overdue."""
+        for _ in range(limit):
+            is_slice_over = self._clock() - now > MAX_SLICE_S
+            due = self._activity.take_watched(now - delay - is_slice_over * self._timeout / 2)
+            if due is None:
+                return
+            if self._replicas.allows_steady:
+                self._check_followers(*due, now)
+
     def _check_followers(self, replica: Replica, queued_at: float, now: float) -> None:
         """Check a leader that was appended to. It stays queued until its followers have everything (rules 3 and 4)."""
+        previous_end, end = self._checked_ends.pop(replica, None), replica.peek_replicated_end()
+        if end is not None and end != previous_end:  # records flow to all followers, so no refresh is needed
+            self._checked_ends[replica] = end
+            replica.members.sample_commit(end)
+            return self._activity.watch(replica)
         raft = replica.raft
         lead = raft.lead
         if lead is None or replica.stopped:
@@ -190,7 +206,8 @@ class SteadyGroups(ReplicaListener):
         replica.members.sample_commit()
         lagging = lead.lagging()
         waits = bool(lagging) and self._chase(replica, lead, lagging, now)
-        idle = not waits and replica.appended_at <= queued_at and raft.commit == raft.end()
+        is_unchanged = replica.appended_at <= queued_at or raft.end().offset == previous_end
+        idle = not waits and is_unchanged and raft.commit == raft.end()
         if idle or replica.log.compacted:
             self._to_announce[replica] = None
         if not idle:
@@ -264,6 +281,9 @@ class SteadyGroups(ReplicaListener):
         """Return whether this node leads `group` in `term`."""
         replica = self._replicas.groups.get(group)
         return replica is not None and replica.term == term and replica.leads
+
+    def closing(self, replica: Replica) -> None:
+        self._checked_ends.pop(replica, None)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         term, leader = before

@@ -98,9 +98,9 @@ class CommitTests(SynchronousTestCase):
         """Broken: small syncs on a disk that has become slow go on stopping the reactor."""
         file = CountingFile()
         for _ in range(LATEST // 2):
-            self.commit._expect(2 * QUICK_S, 1 << 20)
+            self.commit._expect(2 * QUICK_S, 100)
         self.assertTrue(self.commit._is_quick(1, 1), "a few slow rounds are no slow disk")
-        self.commit._expect(QUICK_S, 1 << 20)
+        self.commit._expect(QUICK_S, 100)
         self.commit.request([file], 1, self.results.append)
         self.reactor.turn()
         self.assertEqual(file.syncs, ["nebula-commit"])

@@ -14,6 +14,7 @@ from nebula.broker.monitoring.node_report import row_of
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.replicas import attached_replicas
 from nebula.broker.replicas.fast_path import FastPath
+from nebula.broker.replicas.steady import SteadyGroups
 from nebula.records.batch import LOG_APPEND_TIME, crc_ok, read_header
 from nebula.records.record import build_batch
 from nebula.testing.storm.topics import OperatedTopic
@@ -90,6 +91,29 @@ class FastPathTests(SynchronousTestCase):
                     self.assertEqual(row, row_of(replica))
                     self.assertEqual((row.end, row.commit), (replica.end.offset, replica.commit.offset))
             self.assertEqual(len(stale), 3)
+
+    def test_healthy_followers_are_checked_without_a_refresh(self) -> None:
+        """If this failed, checks would cost a tenth of a node's CPU time, or followers would miss the last commit."""
+        self.patch(attached_replicas, "FEW_STALE", 0)
+        with self.steady() as (scene, topic, leader, followers):
+            scene.run_for(1.0)
+            replica, refreshed = scene.replica(leader.name, topic), []
+            check = SteadyGroups._check_followers
+
+            def watched_check(groups, checked, *times):
+                was_stale = checked is replica and replica.take_progress is not None
+                check(groups, checked, *times)
+                refreshed.extend([replica.take_progress is None] * was_stale)
+
+            self.patch(SteadyGroups, "_check_followers", watched_check)
+            self.patch(Scene, "acknowledged", lambda *_: None)  # these checks refresh replicas too
+            self.patch(Scene, "in_deleted", lambda *_: False)
+            for _ in range(40):
+                scene.writer.publish(topic)
+                scene.run_for(0.07)
+            self.assertGreater(refreshed.count(False), 2 * refreshed.count(True))
+            scene.run_for(0.5)
+            self.assertEqual([scene.replica(each.name, topic).high_watermark for each in followers], [50, 50])
 
     def test_frames_that_are_reported_after_their_checkpoint(self) -> None:
         """If this failed, a log would not be compacted until its node gets another write."""
