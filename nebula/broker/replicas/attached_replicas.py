@@ -420,17 +420,17 @@ class AttachedReplicas:
             for wake in list(replica.commit_watchers):
                 wake()
 
-    def peek(self, replica: Replica) -> tuple[Offset, int] | None:
+    def peek(self, group: GroupID) -> tuple[Offset, int] | None:
         """The commit and the size of the active segment as the fast path has them;
         None unless the replica is attached."""
-        return self._extension.peek_progress(self._handle, replica.group) if replica.group in self.attached else None
+        return self._extension.peek_progress(self._handle, group) if group in self.attached else None
 
-    def peek_counters(self, replica: Replica) -> UnreportedCounters | None:
+    def peek_counters(self, group: GroupID) -> UnreportedCounters | None:
         """The counters that the next refresh would bring; None unless the replica is attached."""
-        attached = self.attached.get(replica.group)
+        attached = self.attached.get(group)
         if attached is None:
             return None
-        return PartitionCounters._make(self._extension.peek_counters(self._handle, replica.group)), attached.followers
+        return PartitionCounters._make(self._extension.peek_counters(self._handle, group)), attached.followers
 
     def refresh_urgent(self, groups: Iterable[GroupID]) -> None:
         for group in groups:

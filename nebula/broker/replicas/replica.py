@@ -27,7 +27,6 @@ from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.read_ahead import ColdReads
 from nebula.broker.replicas.repair import CorruptionReports
 from nebula.broker.replicas.replica_state import ReplicaState
-from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.admission import NOTHING_KNOWN, Admission
 from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplaced_schedules
 from nebula.cluster.topics import INTERNAL, Topic
@@ -106,12 +105,10 @@ class Replica(ReplicaState):
         listener: ReplicaListener | None = None,
         tp: TopicPartition | None = None,
     ) -> None:
-        super().__init__(raft, log, drain.level)
-        self.group = group
+        super().__init__(group, raft, log, drain)
         self.name = name
         self.tp = tp
         """The replica's topic and partition; None for the controller."""
-        self._drain = drain
         self._listener = listener or ReplicaListener()
         self._machine: StateMachine | None = None
         self.unusual = True
@@ -227,49 +224,6 @@ class Replica(ReplicaState):
             self.commit_watchers.pop(wake, None)
         if self._drain.fast_path is not None:
             self._drain.fast_path.commit_changed(self)
-
-    def _peek(self) -> tuple[Offset, int] | None:
-        """A leader's commit and the size of its active segment, if the fast path has progress that this state lacks."""
-        fast_path = self._drain.fast_path
-        if self.take_progress is None or fast_path is None or self.short:
-            return None
-        return fast_path.peek(self)
-
-    def _peek_counters(self) -> UnreportedCounters | None:
-        fast_path = self._drain.fast_path if self.take_progress is not None else None
-        return fast_path.peek_counters(self) if fast_path is not None else None
-
-    def peek_replicated_end(self) -> Offset | None:
-        """A leader's end, if the fast path has new records, and every member has all of them; otherwise None.
-        It is also None for a compacted log, whose followers need to hear of the compaction's progress."""
-        lead = self._raft.lead
-        counters = (self._peek_counters() or NOTHING_UNREPORTED)[0]
-        if lead is None or not counters.nbytes or counters.commit < counters.end_offset or self._log.compacted:
-            return None
-        matches = [match for _sender, match, _round in counters.replies]
-        return counters.end_offset if matches.count(counters.end_offset) == len(lead.peers) else None
-
-    def statistics(self) -> ReplicaStatistics:
-        """Return the current figures for monitoring. An attached replica needs no refresh for that."""
-        unreported = self._peek_counters()
-        if unreported is None:
-            self.refresh()
-        return statistics_of(self._raft, self._log, self._produced, self._fetched, unreported or NOTHING_UNREPORTED)
-
-    def peek_high_watermark(self) -> Offset:
-        """A leader's `high_watermark`, without a refresh."""
-        peeked = self._peek()
-        return self.high_watermark if peeked is None else max(peeked[0], self._raft.commit.offset)
-
-    def continue_read(self, offset: Offset, max_bytes: int) -> tuple[memoryview, Offset] | None:
-        """For a leader: batches of its term from where a read of the active segment has ended, and their end;
-        None if none has.
-
-        This needs no refresh. The last batches may not be committed yet. :raises OSError: they cannot be read.
-        """
-        peeked = self._peek()
-        size = self.log.chain.rows[-1].size if peeked is None else peeked[1]
-        return self._log.chain.continue_read(Position(self.term, offset), max_bytes, size)
 
     @property
     def awaited(self) -> float:

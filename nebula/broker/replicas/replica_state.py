@@ -12,9 +12,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from nebula.broker.replicas.appends import ReplicaProducers, Traffic
+from nebula.broker.replicas.drain import Drain
+from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.cleaning import SegmentSummary
-from nebula.levels import FinalizedLevel
-from nebula.model import OFFSETS, Buffer, Offset, Position, Term, Voter
+from nebula.model import OFFSETS, Buffer, GroupID, Offset, Position, Term, Voter
 from nebula.raft.interface import RaftDriver, RaftInputs
 from nebula.records.control import without_voters
 from nebula.records.tier_objects import AbortedRow
@@ -59,10 +60,12 @@ class Tier(Protocol):
 class ReplicaState:
     """The base class of `Replica`."""
 
-    def __init__(self, raft: RaftDriver, log: NebulaLog, level: FinalizedLevel) -> None:
+    def __init__(self, group: GroupID, raft: RaftDriver, log: NebulaLog, drain: Drain) -> None:
+        self.group = group
+        self._drain = drain
         self._raft = raft
         self._log = log
-        self._producers = ReplicaProducers(log, level)
+        self._producers = ReplicaProducers(log, drain.level)
         self._produced = Traffic()
         self._fetched = Traffic()
         self.take_progress: Callable[[Any], None] | None = None
@@ -222,6 +225,51 @@ class ReplicaState:
     def elected(self) -> bool:
         """Return whether this replica leads, and its own marker is committed and applied."""
         return self._raft.serving and not self.stopped
+
+    # ── without a refresh ─────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _peek(self) -> tuple[Offset, int] | None:
+        """A leader's commit and the size of its active segment, if the fast path has progress that this state lacks."""
+        fast_path = self._drain.fast_path
+        if self.take_progress is None or fast_path is None or self.short:
+            return None
+        return fast_path.peek(self.group)
+
+    def _peek_counters(self) -> UnreportedCounters | None:
+        fast_path = self._drain.fast_path if self.take_progress is not None else None
+        return fast_path.peek_counters(self.group) if fast_path is not None else None
+
+    def peek_replicated_end(self) -> Offset | None:
+        """A leader's end, if the fast path has new records, and every member has all of them; otherwise None.
+        It is also None for a compacted log, whose followers need to hear of the compaction's progress."""
+        lead = self._raft.lead
+        counters = (self._peek_counters() or NOTHING_UNREPORTED)[0]
+        if lead is None or not counters.nbytes or counters.commit < counters.end_offset or self._log.compacted:
+            return None
+        matches = [match for _sender, match, _round in counters.replies]
+        return counters.end_offset if matches.count(counters.end_offset) == len(lead.peers) else None
+
+    def statistics(self) -> ReplicaStatistics:
+        """Return the current figures for monitoring. An attached replica needs no refresh for that."""
+        unreported = self._peek_counters()
+        if unreported is None:
+            self.refresh()
+        return statistics_of(self._raft, self._log, self._produced, self._fetched, unreported or NOTHING_UNREPORTED)
+
+    def peek_high_watermark(self) -> Offset:
+        """A leader's `high_watermark`, without a refresh."""
+        peeked = self._peek()
+        return self.high_watermark if peeked is None else max(peeked[0], self._raft.commit.offset)
+
+    def continue_read(self, offset: Offset, max_bytes: int) -> tuple[memoryview, Offset] | None:
+        """For a leader: batches of its term from where a read of the active segment has ended, and their end;
+        None if none has.
+
+        This needs no refresh. The last batches may not be committed yet. :raises OSError: they cannot be read.
+        """
+        peeked = self._peek()
+        size = self.log.chain.rows[-1].size if peeked is None else peeked[1]
+        return self._log.chain.continue_read(Position(self.term, offset), max_bytes, size)
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
     # All of these raise CorruptLog, OSError or NotLocal if the records cannot be read. Pass the error to `read_failed`.
