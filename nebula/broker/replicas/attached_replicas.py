@@ -356,6 +356,7 @@ class AttachedReplicas:
         )
         if self._extension.attach(self._handle, attachment):
             self.attachments += 1
+            replica.progress_reader = self
             entry = replica.group, chain.files, chain.rows[-1].base
             self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts, entry)
             self._commit_changed[replica.group] = replica

@@ -36,7 +36,6 @@ from nebula.broker.disk.space import retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.peer_disks import PeerDisks
-from nebula.broker.replicas.statistics import UnreportedCounters
 from nebula.broker.replicas.sync_scheduler import SyncScheduler
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.native.boundary import DeferredEntries, JournalLease
@@ -69,10 +68,6 @@ class FastPathHooks(Protocol):
     """The hooks through which the node's `FastPath` learns that Python changes a replica."""
 
     def detach(self, replica: Replica) -> None: ...
-    def peek(self, group: GroupID) -> tuple[int, int] | None:
-        """The commit and the size of the active segment of an attached replica, without a refresh."""
-
-    def peek_counters(self, group: GroupID) -> UnreportedCounters | None: ...
     def commit_changed(self, replica: Replica) -> None: ...
     def persisted(self, replica: Replica) -> bool: ...
     def submit(self, replica: Replica) -> bool: ...

@@ -118,8 +118,6 @@ class FastPath:
         self.commit_changed = self.partitions.commit_changed
         self.persisted = self.partitions.persisted
         self.submit = self.partitions.submit
-        self.peek = self.partitions.peek
-        self.peek_counters = self.partitions.peek_counters
         self.report_progress = self.partitions.track_unreported
         """The drain's hooks, bound directly to save a call."""
         self.current_rules: Callable[[], object] = lambda: None

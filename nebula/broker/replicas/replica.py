@@ -105,7 +105,8 @@ class Replica(ReplicaState):
         listener: ReplicaListener | None = None,
         tp: TopicPartition | None = None,
     ) -> None:
-        super().__init__(group, raft, log, drain)
+        super().__init__(group, raft, log, drain.level)
+        self._drain = drain
         self.name = name
         self.tp = tp
         """The replica's topic and partition; None for the controller."""

@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from nebula.broker.replicas.appends import ReplicaProducers, Traffic
-from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.statistics import NOTHING_UNREPORTED, ReplicaStatistics, UnreportedCounters, statistics_of
 from nebula.cluster.cleaning import SegmentSummary
+from nebula.levels import FinalizedLevel
 from nebula.model import OFFSETS, Buffer, GroupID, Offset, Position, Term, Voter
 from nebula.raft.interface import RaftDriver, RaftInputs
 from nebula.records.control import without_voters
@@ -57,20 +57,28 @@ class Tier(Protocol):
     def status(self) -> Mapping[str, Any]: ...
 
 
+class ProgressReader(Protocol):
+    """Reads the progress of attached replicas without taking it. `AttachedReplicas` describes the methods."""
+
+    def peek(self, group: GroupID) -> tuple[Offset, int] | None: ...
+    def peek_counters(self, group: GroupID) -> UnreportedCounters | None: ...
+
+
 class ReplicaState:
     """The base class of `Replica`."""
 
-    def __init__(self, group: GroupID, raft: RaftDriver, log: NebulaLog, drain: Drain) -> None:
+    def __init__(self, group: GroupID, raft: RaftDriver, log: NebulaLog, level: FinalizedLevel) -> None:
         self.group = group
-        self._drain = drain
         self._raft = raft
         self._log = log
-        self._producers = ReplicaProducers(log, drain.level)
+        self._producers = ReplicaProducers(log, level)
         self._produced = Traffic()
         self._fetched = Traffic()
         self.take_progress: Callable[[Any], None] | None = None
         """Set while the fast path has progress that this state lacks:
         the call that brings a replica up to date, and clears this."""
+        self.progress_reader: ProgressReader | None = None
+        """Set once the replica has been attached."""
         self.stopped = False
         """The replica is broken, deleted, or closed with its node, and takes part in nothing any more."""
         self.short = False
@@ -230,13 +238,13 @@ class ReplicaState:
 
     def _peek(self) -> tuple[Offset, int] | None:
         """A leader's commit and the size of its active segment, if the fast path has progress that this state lacks."""
-        fast_path = self._drain.fast_path
+        fast_path = self.progress_reader
         if self.take_progress is None or fast_path is None or self.short:
             return None
         return fast_path.peek(self.group)
 
     def _peek_counters(self) -> UnreportedCounters | None:
-        fast_path = self._drain.fast_path if self.take_progress is not None else None
+        fast_path = self.progress_reader if self.take_progress is not None else None
         return fast_path.peek_counters(self.group) if fast_path is not None else None
 
     def peek_replicated_end(self) -> Offset | None:
