@@ -284,7 +284,7 @@ class Loading:
         self.log.warn("{name} contains an unexpected record: {bad}", name=self._replica.name, bad=bad)
 
 
-SLICE_BYTES = 64 << 10
+SLICE_BYTES = 32 << 10
 """Log bytes loaded per reactor turn, which takes a few milliseconds."""
 RETRY_S = 1.0
 """Seconds between tries to load a log that the disk refused to read."""
@@ -307,6 +307,7 @@ class Shards(Generic[S]):
         self._clock = clock
         self._shards: dict[int, S] = {}
         self._queue: deque[S] = deque()
+        self._slice_used = 0
         self._unread_shards: list[S] = []
         self._retry_at = 0.0
 
@@ -346,19 +347,19 @@ class Shards(Generic[S]):
         return shard is not None or replica is None or not replica.leads
 
     def _load(self) -> None:
-        """Load one slice, from as many shards as fit into it."""
-        budget = SLICE_BYTES
-        while self._queue and budget > 0:
+        """Load one slice, from as many shards as fit into it. Shards that are queued one by one share it too."""
+        while self._queue and self._slice_used < SLICE_BYTES:
             shard = self._queue[0]
             try:
                 if shard.alive:
-                    budget -= shard.load(budget)
+                    self._slice_used += shard.load(SLICE_BYTES - self._slice_used)
             except (CorruptLog, OSError) as error:
                 self._unread(self._queue.popleft(), error)
                 continue
             if shard.loaded or not shard.alive:
                 self._queue.popleft()
         if self._queue:
+            self._slice_used = 0
             self._clock.callLater(0, self._load)
 
     def _unread(self, shard: S, error: Exception) -> None:

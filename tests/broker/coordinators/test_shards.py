@@ -168,6 +168,18 @@ class LoadingTests(ShardTestCase):
         self.assertGreater(turns, size // 1000)
         self.assertLess(turns, 4 * size // 1000)
 
+    def test_shards_that_come_one_by_one_share_a_slice(self) -> None:
+        """Broken: a node that takes over many shards loads a slice of each in one turn."""
+        self.commit(self.loaded(), "g", 1)
+        self.patch(shards_module, "SLICE_BYTES", 2 * self.replica.log.size_bytes)
+        again = self.fresh()
+        for index in range(10):
+            again.follow(index, self.replica)
+        self.assertIn(len(again.all()), range(1, 5))
+        while self.turns:
+            self.turns.pop(0)()
+        self.assertEqual(len(again.all()), 10)
+
     def test_many_small_ones_share_a_turn(self) -> None:
         """Broken: the death of a node with fifty small shards costs fifty turns."""
         for index in range(10):
