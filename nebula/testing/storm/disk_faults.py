@@ -10,6 +10,7 @@ import shutil
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from random import Random
 
 from nebula.broker.disk.offline import NotALog, PartitionFiles, find_partitions
@@ -117,6 +118,7 @@ def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
             world.timeline.note(f"   the files of {name} are rolled back to an earlier copy")
             world.cluster.wipe(name)
             shutil.copytree(copy, data, dirs_exist_ok=True)
+            _sync_tree(data)  # otherwise a later power cut would empty files that the node never writes again
         else:
             shutil.copytree(data, copy)
     yield
@@ -215,6 +217,15 @@ def opened(world: World, names: Sequence[str]) -> Iterator[str]:
         raise
     yield name
     world.atlas.lost()
+
+
+def _sync_tree(root: str) -> None:
+    for path in (Path(root), *Path(root).rglob("*")):
+        fd = os.open(path, os.O_RDONLY)
+        try:
+            os.fsync(fd)
+        finally:
+            os.close(fd)
 
 
 def _copy(world: World, name: str) -> str:

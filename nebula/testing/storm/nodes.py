@@ -8,7 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from threading import Event, Thread
 
-from nebula.broker.disk.offline import PartitionFiles, find_partitions, raw_records
+from nebula.broker.disk.offline import NotALog, PartitionFiles, find_partitions, raw_records
 from nebula.broker.process.stalls import LONG_S, STEP_S
 from nebula.storage.layout import LogLayout
 from nebula.testing.history.judge import Violation
@@ -103,8 +103,11 @@ def from_files(cluster: ProcessCluster, replicas: ReplicaNames) -> Iterator[Viol
     """Compare the replicas of each partition, and find files that should be gone. The nodes must have stopped."""
     found: dict[str, dict[str, PartitionFiles]] = {}
     for node in cluster.names:
-        for files in find_partitions(cluster.data_dir(node)):
-            found.setdefault(files.name, {})[node] = files
+        try:
+            for files in find_partitions(cluster.data_dir(node)):
+                found.setdefault(files.name, {})[node] = files
+        except NotALog as error:
+            yield Violation("damaged", node, str(error))
     for name, copies in found.items():
         topic = name.partition("-")[2]
         if topic == "controller" or topic.startswith("__"):

@@ -82,6 +82,11 @@ class NodeTests(WorldCase):
         self.patch(nodes, "raw_records", lambda files, start: files.records[start:])
         return rules(nodes.from_files(self.cluster, {"t-0": owners}))
 
+    def test_a_log_that_cannot_be_opened(self):
+        """If this failed, a storm would end with a traceback, and without its other findings."""
+        self.patch(nodes, "find_partitions", Mock(side_effect=[nodes.NotALog("a truncated start file"), [], [], []]))
+        self.assertEqual(rules(nodes.from_files(self.cluster, {})), ["damaged"])
+
     def test_replicas_are_compared(self):
         """If this failed, a storm would pass with diverged, corrupt or leftover replicas."""
         replica, whole = self.replica, self.replica("ab")
