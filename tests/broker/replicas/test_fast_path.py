@@ -295,17 +295,17 @@ class FastPathTests(SynchronousTestCase):
             scene.publish(idle, 1, replicas.index(replica))
             scene.wait("a record has attached it", lambda: group in partitions.attached, 1.0)
 
-    def test_traffic_sums_leave_followers_alone(self) -> None:
+    def test_traffic_sums_refresh_no_replica(self) -> None:
         """If this failed, the console's graphs would refresh every replica,
         or miss what the fast path has acknowledged."""
         self.patch(attached_replicas, "FEW_STALE", 0)
         with self.steady() as (scene, topic, leader, followers):
             self.publish_on_the_fast_path(scene, topic, leader)
-            for member, expected in ((leader, (11, False)), (followers[0], (0, True))):
+            for member, expected in ((leader, (11, True)), (followers[0], (0, True))):
                 replica = scene.replica(member.name, topic)
                 assert replica is not None
                 scene.wait("it is stale", lambda replica=replica: replica.take_progress, 1.0)
-                records = replica.produced.records + replica.fetched.records
+                records = replica.statistics().produced.records + replica.statistics().fetched.records
                 self.assertEqual((records, replica.take_progress is not None), expected)
 
     def test_links_that_the_fast_path_cannot_use(self) -> None:

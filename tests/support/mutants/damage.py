@@ -54,7 +54,7 @@ DAMAGE = (
            (Test(f"{FILES}.SmallFileTests.test_a_corrupt_quarantine_file"),)),
     Mutant("durability 13: a truncated journal is taken for a torn one",
            journal_replay._read_contents, "and size < ", "and 0 > ",
-           (Test(f"{JOURNAL}.test_a_truncated_or_missing_file"), Seeds("damaged files", (83, 107)))),
+           (Test(f"{JOURNAL}.test_a_truncated_or_missing_file"), Seeds("damaged files", (68, 416)))),
     Mutant("durability 13: the journal's size is not recorded",
            NodeJournal._grow, "self._disk.replace_file(self._layout.journal_size, encode_size(end))", "pass",
            (Test(f"{JOURNAL}.test_a_truncated_or_missing_file"),)),
