@@ -5,7 +5,7 @@ short round of bulk data at a time. The rest waits here.
 
 Rules:
 
-1. Writes that take longer than one round are divided by logs, and only while the node also has *light* writes.
+1. Writes that would take longer than one round are divided by logs, but only while the node also has *light* writes.
 2. The light writes get a round of their own, but never two in a row. The others follow, oldest first.
 3. A round of bulk data lasts much longer than a light one, so that the disk's latency costs little of its bandwidth.
 """
