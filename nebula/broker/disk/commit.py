@@ -60,12 +60,24 @@ PAUSE_S = 0.02
 
 LATEST = 9
 """The number of recent sync rounds considered. An average would mislead: one slow round says nothing about the next."""
+MOST = LATEST // 2 + 1
 
 LONG_S, SLOW_DISK_PENALTY_S = 0.25, 300.0
 """A disk that once took `LONG_S` for a round may do so again, and each time the whole node would pause; after a pause
 of a second it would lose all its leaderships. So nothing is synced in place for a while: `SLOW_DISK_PENALTY_S` after a
 round of twice that length, and less by the square after a shorter one. Pauses of 0.1 s are usual during a checkpoint,
 and must not end the fast path's own syncs."""
+
+
+class _RecentRounds:
+    """Counts the slow ones among the `LATEST` rounds."""
+
+    def __init__(self) -> None:
+        self._bits = self.slow = 0
+
+    def add(self, *, is_slow: bool) -> None:
+        self._bits = (self._bits << 1 | is_slow) % (1 << LATEST)
+        self.slow = self._bits.bit_count()
 
 
 class _SlowFlushes:
@@ -75,16 +87,15 @@ class _SlowFlushes:
     def __init__(self, seconds: float, local_s: float = 0.0) -> None:
         """After a flush below `local_s`, slow ones are not usual for `LOCAL_FLUSH_MEMORY` flushes."""
         self._seconds, self._local_s = seconds, local_s
-        self._latest = 0
-        """A bit for each flush."""
+        self._latest = _RecentRounds()
         self._since_local = LOCAL_FLUSH_MEMORY
         self.are_usual = False
 
     def observe(self, seconds: float) -> None:
-        self._latest = (self._latest << 1 | (seconds >= self._seconds)) % (1 << LATEST)
+        self._latest.add(is_slow=seconds >= self._seconds)
         self._since_local = 0 if seconds < self._local_s else self._since_local + 1
-        needed = LATEST // 2 + 1 if self.are_usual else LATEST - 1
-        self.are_usual = self._latest.bit_count() >= needed and self._since_local >= LOCAL_FLUSH_MEMORY
+        needed = MOST if self.are_usual else LATEST - 1
+        self.are_usual = self._latest.slow >= needed and self._since_local >= LOCAL_FLUSH_MEMORY
 
 
 class _Round:
@@ -183,9 +194,9 @@ class GroupCommit:
         self._sync = sync or system.files.fdatasync
         self._inline_bytes = inline_bytes
         self._syncfs = FileSystemSync(sync_system, system.files)
-        self._slow = self._slow_bulk = 0
-        """A bit for each of the latest small rounds: did it take `QUICK_S`? Slow rounds that are no flushes count only
-        in the second, because a disk with little bandwidth may still flush quickly."""
+        self._small_rounds, self._bulk_rounds = _RecentRounds(), _RecentRounds()
+        """A round is slow from `QUICK_S`. Slow rounds that are no flushes count only in the second,
+        because a disk with little bandwidth may still flush quickly."""
         self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S, LOCAL_FLUSH_S)
         self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
         self._latest_flushes: deque[float] = deque(maxlen=LATEST)
@@ -309,10 +320,10 @@ class GroupCommit:
             self._latest_flushes.append(seconds)
             self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
         else:
-            self._slow_bulk = (self._slow_bulk << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
-            self._max_inline_bytes = FLUSH_BYTES if 2 * self._slow_bulk.bit_count() > LATEST else self._inline_bytes
+            self._bulk_rounds.add(is_slow=seconds >= QUICK_S)
+            self._max_inline_bytes = FLUSH_BYTES if self._bulk_rounds.slow >= MOST else self._inline_bytes
         if nbytes < FLUSH_BYTES or seconds < QUICK_S:
-            self._slow = (self._slow << 1 | (seconds >= QUICK_S)) % (1 << LATEST)
+            self._small_rounds.add(is_slow=seconds >= QUICK_S)
         if seconds > LONG_S:
             wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
             self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)
@@ -355,7 +366,7 @@ class GroupCommit:
         """Whether syncing this many files and bytes is expected to be quick."""
         if not self._min_inline_bytes <= nbytes < self._max_inline_bytes:
             return False
-        if 2 * self._slow.bit_count() > LATEST or self._is_disk_stalled():
+        if self._small_rounds.slow >= MOST or self._is_disk_stalled():
             return False
         return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
 
