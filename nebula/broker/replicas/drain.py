@@ -356,12 +356,14 @@ class Drain:
         while is_due and not (self._rounds.in_flight or self.stopped):
             fast_path = self.fast_path if self._has_deferred else None
             self._has_deferred = False
-            if self._rounds.is_bulk(_size(self._writes)):
+            nbytes = _size(self._writes)
+            if self._rounds.is_bulk(nbytes):
                 writes, fast_path = self._take_some_writes(fast_path), None
+                nbytes = _size(writes)
             else:
                 writes, self._writes = self._writes, {}
             is_due = bool(self._writes)
-            self._request_sync(writes, _size(writes), _persisted, fast_path)
+            self._request_sync(writes, nbytes, _persisted, fast_path)
 
     def _take_some_writes(self, fast_path: FastPathHooks | None) -> Writes:
         """Remove and return the writes of the next round. Deferred batches become writes of their replicas first,
