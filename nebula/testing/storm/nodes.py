@@ -6,6 +6,8 @@ import os
 import re
 import time
 from collections.abc import Iterator, Mapping
+from datetime import datetime
+from math import nan
 from threading import Event, Thread
 
 from nebula.broker.disk.offline import NotALog, PartitionFiles, find_partitions, raw_records
@@ -26,8 +28,10 @@ UNFIT = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-1320")
 LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at work) (\d+) times")
 """A stall in the log of this or an earlier release.
 The number of samples counts, not the time: a paused VM is sampled once."""
-PAUSED, BACKLOG = "this process was paused", "PeerProtocol.frame_received"
-"""After a pause, a node may stall once while it reads what its peers have sent meanwhile."""
+PAUSED, BACKLOG_S = "this process was paused", 1.0
+"""For so long after a pause, a node may stall while it reads what each connection has received meanwhile."""
+READING = re.compile(r"frame_received|TurnReactor\.(?:doPoll|_poll)")
+TIMESTAMP = re.compile(r'"ts": ?"([^"]+)"')
 ReplicaNames = Mapping[str, list[str]]
 """The names of each partition's nodes, by "TOPIC-PARTITION"."""
 
@@ -80,12 +84,12 @@ def from_logs(
     """
     for name in cluster.names:
         seen: dict[str, int] = {}
-        was_paused = False
+        paused_at = nan
         for line in cluster.log(name).splitlines():
-            if was_paused and LONG_TURN.search(line) and BACKLOG in line:
-                was_paused = False
+            if PAUSED in line:
+                paused_at = _logged_at(line)
+            if LONG_TURN.search(line) and READING.search(line) and _logged_at(line) - paused_at <= BACKLOG_S:
                 continue
-            was_paused |= PAUSED in line
             if partial and (EXPLAINED.match(line) or (reported and LONG_TURN.search(line))):
                 continue
             if (reported or unfit) and UNFIT.match(line):
@@ -97,6 +101,12 @@ def from_logs(
                 seen[kind] = seen.get(kind, 0) + 1
                 if seen[kind] == 1:
                     yield Violation("log", name, line[:1500])
+
+
+def _logged_at(line: str) -> float:
+    """Return the time of a line of a JSON log; NaN if it has none."""
+    found = TIMESTAMP.search(line)
+    return datetime.fromisoformat(found[1]).timestamp() if found else nan
 
 
 def from_files(cluster: ProcessCluster, replicas: ReplicaNames) -> Iterator[Violation]:

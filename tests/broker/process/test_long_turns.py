@@ -65,14 +65,6 @@ class LongTurnTests(SynchronousTestCase):
         cluster = SimpleNamespace(names=["n1"], log=lambda _name: "\n".join(lines))
         self.assertEqual([each.what for each in from_logs(cluster, False)], lines[:1])
 
-    def test_after_a_pause_in_a_storm(self) -> None:
-        """If this failed, a storm would blame a node for the backlog of a freeze, or excuse its other stalls."""
-        stall = "event-loop stall: 200 ms of CPU time, sampled 20 times, in "
-        backlog = f"{stall}peers.PeerProtocol.frame_received"
-        lines = ["this process was paused for 8.0 s", f"{stall}a.b", backlog, f"{backlog} > c.d"]
-        cluster = SimpleNamespace(names=["n1"], log=lambda _name: "\n".join(lines))
-        self.assertEqual([each.what for each in from_logs(cluster, False)], lines[1::2])
-
     def test_a_call_that_comes_twice(self) -> None:
         """If this failed, a signal that interrupts its own handler would be taken for a turn as long as
         the node's life."""

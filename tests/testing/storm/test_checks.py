@@ -1,6 +1,7 @@
 """The checks of a storm: logs, files, exits, operations, diagnoses, and the results of its programs."""
 
 import json
+import os
 import signal
 from concurrent.futures import Future
 from contextlib import nullcontext
@@ -148,6 +149,18 @@ class NodeTests(WorldCase):
         with disk_faults.wipe(self.world, ["n3"], None):
             self.assertEqual((wiped, self.cluster.spawned), (["n3"], ["n1"]))
 
+    def test_a_restored_copy_is_synced(self):
+        """If this failed, a power cut after a rollback would empty files, and the storm would blame the node."""
+        data, synced = Path(self.cluster.data_dir("n1")), set()
+        (data / "logs").mkdir(parents=True)
+        (data / "logs" / "segment").write_text("records")
+        self.cluster.wipe, self.cluster.directory = Mock(), self.directory
+        self.patch(os, "fsync", lambda fd: synced.add(os.fstat(fd).st_ino))
+        for _ in ("copy", "restore"):
+            with disk_faults.rollback(self.world, ["n1"], None):
+                pass
+        self.assertEqual(synced, {path.stat().st_ino for path in (data, *data.rglob("*"))})
+
     def test_operations_may_fail_only_amid_faults_or_deletions(self):
         """If this failed, an operation could fail on a healthy cluster without failing the storm."""
         timeline, live, deleted = self.world.timeline, self.add_topic(), self.add_topic()
@@ -173,11 +186,18 @@ class NodeTests(WorldCase):
             topic.configure({"segment.ms": "1"})
             self.assertEqual((topic.recorded.retained, topic.recorded.compacted), expected)
 
-    def test_a_pause_excuses_one_stall_of_its_backlog(self):
-        """If this failed, one frozen process would excuse all later stalls."""
-        backlog, other = (f"event-loop stall: {where} sampled 99 times" for where in (nodes.BACKLOG, "other"))
-        for lines, count in (([backlog], 0), ([backlog, backlog], 1), ([other], 1)):
-            self.cluster.logs["n1"] = "\n".join([nodes.PAUSED, "started", *lines])
+    def test_a_pause_excuses_only_the_stalls_of_its_backlog(self):
+        """If this failed, a storm would blame a node for the backlog of a freeze, or excuse its other stalls."""
+        pause = json.dumps({"ts": "2027-01-01T10:00:00.500Z", "msg": nodes.PAUSED})
+        for second, where, count in (
+            ("01.400", "peers.PeerProtocol.frame_received", 0),
+            ("01.400", "epoll.TurnReactor.doPoll", 0),
+            ("01.600", "peers.PeerProtocol.frame_received", 1),
+            ("01.400", "repeated.Repeated._run", 1),
+        ):
+            text = f"event-loop stall: 990 ms of CPU time, sampled 99 times, in {where}"
+            stall = json.dumps({"ts": f"2027-01-01T10:00:{second}Z", "msg": text})
+            self.cluster.logs["n1"] = "\n".join([pause, "started", stall, stall])
             self.assertEqual(rules(nodes.from_logs(self.cluster, False)), ["log"] * count)
 
     def test_no_second_disk_is_wiped_before_the_first_node_is_ready(self):
