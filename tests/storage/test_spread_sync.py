@@ -100,6 +100,18 @@ class SpreadTests(JournalTestCase):
         self.assertGreater(self.disk.flushes[0][1], 4 * RECORD)
         self.assertLessEqual(max(size for _at, size in self.disk.flushes), spread_sync.MAX_PIECES_AT_ONCE * PIECE)
 
+    def test_a_piece_ends_when_its_time_is_over(self):
+        """If this failed, choosing the files of a piece could take many milliseconds of one turn."""
+        sizes = []
+        for max_take_s in (1, 0):
+            self.patch(spread_sync, "MAX_TAKE_S", max_take_s)
+            self.begin(20, replace(SETTINGS, piece_bytes=20 * PIECE))
+            self.load([1 + turn % 20 for turn in range(BLOCKS)])
+            self.assertEqual((self.journal.checkpoints, self.journal.bypasses), (1, 0))
+            sizes.append(self.disk.flushes[0][1])
+        self.assertLess(sizes[1], 6 * RECORD, "one segment")
+        self.assertGreater(sizes[0], 10 * RECORD)
+
     def test_a_load_that_rises(self):
         """If this failed, the ring would fill during a slow checkpoint, and every turn would sync its segments."""
         self.begin(20)

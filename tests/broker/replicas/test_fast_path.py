@@ -115,6 +115,18 @@ class FastPathTests(SynchronousTestCase):
             scene.run_for(0.5)
             self.assertEqual([scene.replica(each.name, topic).high_watermark for each in followers], [50, 50])
 
+    def test_a_busy_turn_postpones_refreshes(self) -> None:
+        """If this failed, refreshes would lengthen busy turns, or a busy node would never make them."""
+        with self.steady() as (scene, topic, leader, _followers):
+            replica, partitions = scene.replica(leader.name, topic), fast_path_of(leader).partitions
+            self.publish_on_the_fast_path(scene, topic, leader)
+            scene.wait("the replica is stale", lambda: replica.take_progress, 1.0)
+            due = partitions._next_refresh
+            partitions.attach_detached(due, is_turn_busy=True)
+            self.assertIsNotNone(replica.take_progress)
+            partitions.attach_detached(due + attached_replicas.MAX_POSTPONED_S, is_turn_busy=True)
+            self.assertIsNone(replica.take_progress)
+
     def test_frames_that_are_reported_after_their_checkpoint(self) -> None:
         """If this failed, a log would not be compacted until its node gets another write."""
         with self.steady() as (scene, topic, leader, _followers):

@@ -404,6 +404,20 @@ class ManyGroupsTests(SynchronousTestCase):
         self.assertEqual(checked.total(), 8)
         self.assertLessEqual(max(checked.values()), 2)
 
+    def test_a_node_without_time_checks_later(self) -> None:
+        """If this failed, checks would lengthen a turn that is long already, or a busy node would never make them."""
+        delays, checked = [], []
+        self.patch(SteadyGroups, "_check_followers", lambda _self, _replica, queued, now: checked.append(now - queued))
+        for max_slice_s in (1, -1):
+            self.patch(steady, "MAX_SLICE_S", max_slice_s)
+            world = led_by_n1(1)
+            world.run(2)
+            checked.clear()
+            self.successResultOf(world.publish(1))
+            world.run(2)
+            delays.append(checked[0])
+        self.assertGreater(delays[1], delays[0] + HEARTBEAT)
+
     def test_the_audit_is_spread(self) -> None:
         """If this failed, the audit of thousands of groups would stall the node once a minute, or wake them."""
         self.patch(steady, "AUDIT_S", 2.0)
