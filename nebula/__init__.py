@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 __all__ = ["NebulaClient", "__version__"]
 
 
