@@ -72,9 +72,11 @@ class LoadMonitor(NodeService):
         budget.unloaded_delay_s = self._congestion.round_trip_s + 2 * self._syncs.flush_s
         granted, budget.granted = budget.granted, Counter()
         lacks_memory = bool(server.request_memory.waiting or server.response_memory.waiting)
-        self._intervals.append(
-            _Interval(growth, granted, self._congestion.is_link_busy, budget.waiting > 0, lacks_memory)
-        )
+        is_link_busy = self._congestion.is_link_busy
+        # A lone producer that awaits each response never waits for the budget. Distance alone may also delay it.
+        is_busy = is_link_busy or growth.sync_s > MIN_UTILIZATION * growth.seconds
+        is_over_budget = budget.waiting > 0 or (is_busy and budget.uncommitted > budget.limit)
+        self._intervals.append(_Interval(growth, granted, is_link_busy, is_over_budget, lacks_memory))
 
     def bottleneck(self) -> Bottleneck | None:
         """The busiest resource, if the node is saturated. A node that commits nothing has a fault instead."""

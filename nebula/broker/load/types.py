@@ -17,7 +17,7 @@ class LoadReport(TypedDict):
     """A node's last ten seconds."""
 
     bottleneck: Bottleneck | None
-    """None unless produce requests have waited for at least half of that time."""
+    """None unless the commit budget was used up for at least half of that time."""
     committed_bytes_per_s: int
     clients: list[HeavyClient]
     """The producers that have sent most while they had to wait, in descending order."""

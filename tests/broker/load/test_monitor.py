@@ -53,6 +53,17 @@ class LoadTests(ApiTestCase):
             self.pass_time(**load)
             self.assertEqual(self.monitor.bottleneck(), bottleneck)
 
+    def test_a_producer_with_one_large_request_at_a_time(self):
+        """If this failed, `doctor` would miss an idempotent librdkafka producer that loads a single partition."""
+        self.budget.reserve(BudgetAccount(), 10**6)
+        for bottleneck, load in (
+            ("disk", {"disk": 0.9}),
+            ("network", {"in_flight": 10**5, "unsent": 10**6}),
+            (None, {"rtt_s": 0.1}),
+        ):
+            self.pass_time(**load)
+            self.assertEqual(self.monitor.bottleneck(), bottleneck)
+
     def doctor_lines(self):
         verdict = Finding("ok", "cluster", None, "Everything works.")
         return list(summary([verdict, *load_findings("n1", self.monitor.report())]))[1:]
