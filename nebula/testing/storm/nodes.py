@@ -30,7 +30,7 @@ LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at
 The number of samples counts, not the time: a paused VM is sampled once."""
 PAUSED, BACKLOG_S = "this process was paused", 1.0
 """For so long after a pause, a node may stall while it reads what each connection has received meanwhile."""
-READING = re.compile(r"frame_received|TurnReactor\.(?:doPoll|_poll)")
+READING = re.compile(r"frame_received|FastPath\._(?:run|take_over)|TurnReactor\.(?:doPoll|_poll)")
 TIMESTAMP = re.compile(r'"ts": ?"([^"]+)"')
 ReplicaNames = Mapping[str, list[str]]
 """The names of each partition's nodes, by "TOPIC-PARTITION"."""

@@ -192,6 +192,7 @@ class NodeTests(WorldCase):
         for second, where, count in (
             ("01.400", "peers.PeerProtocol.frame_received", 0),
             ("01.400", "epoll.TurnReactor.doPoll", 0),
+            ("01.400", "fast_path.FastPath._take_over", 0),
             ("01.600", "peers.PeerProtocol.frame_received", 1),
             ("01.400", "repeated.Repeated._run", 1),
         ):
