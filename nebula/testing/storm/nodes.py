@@ -30,6 +30,7 @@ LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at
 The number of samples counts, not the time: a paused VM is sampled once."""
 PAUSED, BACKLOG_S = "this process was paused", 1.0
 """For so long after a pause, a node may stall while it reads what each connection has received meanwhile."""
+MAX_BACKLOG_STALL_S = 0.2
 READING = re.compile(r"frame_received|FastPath\._(?:run|take_over)|TurnReactor\.(?:doPoll|_poll)")
 TIMESTAMP = re.compile(r'"ts": ?"([^"]+)"')
 ReplicaNames = Mapping[str, list[str]]
@@ -88,14 +89,14 @@ def from_logs(
         for line in cluster.log(name).splitlines():
             if PAUSED in line:
                 paused_at = _logged_at(line)
-            if LONG_TURN.search(line) and READING.search(line) and _logged_at(line) - paused_at <= BACKLOG_S:
-                continue
             if partial and (EXPLAINED.match(line) or (reported and LONG_TURN.search(line))):
                 continue
             if (reported or unfit) and UNFIT.match(line):
                 continue
             turn = LONG_TURN.search(line)
-            is_long = turn is not None and int(turn[1]) > LONG_S / STEP_S + 1
+            is_backlog = turn and READING.search(line) and _logged_at(line) - paused_at <= BACKLOG_S
+            allowed_s = MAX_BACKLOG_STALL_S if is_backlog else LONG_S
+            is_long = turn is not None and int(turn[1]) > allowed_s / STEP_S + 1
             if is_long or (BAD.search(line) and not (reported and REPORTED.match(line))):
                 kind = re.sub(r"\d+(\.\d+)?", "N", re.sub(r"\"(ts|traceback)\": ?\"[^\"]*\"", "", line))[:300]
                 seen[kind] = seen.get(kind, 0) + 1

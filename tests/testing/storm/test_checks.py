@@ -189,14 +189,15 @@ class NodeTests(WorldCase):
     def test_a_pause_excuses_only_the_stalls_of_its_backlog(self):
         """If this failed, a storm would blame a node for the backlog of a freeze, or excuse its other stalls."""
         pause = json.dumps({"ts": "2027-01-01T10:00:00.500Z", "msg": nodes.PAUSED})
-        for second, where, count in (
-            ("01.400", "peers.PeerProtocol.frame_received", 0),
-            ("01.400", "epoll.TurnReactor.doPoll", 0),
-            ("01.400", "fast_path.FastPath._take_over", 0),
-            ("01.600", "peers.PeerProtocol.frame_received", 1),
-            ("01.400", "repeated.Repeated._run", 1),
+        for second, samples, where, count in (
+            ("01.400", 9, "peers.PeerProtocol.frame_received", 0),
+            ("01.400", 9, "epoll.TurnReactor.doPoll", 0),
+            ("01.400", 9, "fast_path.FastPath._take_over", 0),
+            ("01.400", 30, "fast_path.FastPath._take_over", 1),
+            ("01.600", 9, "peers.PeerProtocol.frame_received", 1),
+            ("01.400", 9, "repeated.Repeated._run", 1),
         ):
-            text = f"event-loop stall: 990 ms of CPU time, sampled 99 times, in {where}"
+            text = f"event-loop stall: {10 * samples} ms of CPU time, sampled {samples} times, in {where}"
             stall = json.dumps({"ts": f"2027-01-01T10:00:{second}Z", "msg": text})
             self.cluster.logs["n1"] = "\n".join([pause, "started", stall, stall])
             self.assertEqual(rules(nodes.from_logs(self.cluster, False)), ["log"] * count)
