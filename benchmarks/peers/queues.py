@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import random
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from threading import Event
 from typing import Any
 
@@ -118,12 +118,20 @@ class NatsQueue(JobQueue):
         self._run(send)
 
     def work(self, topic: str, group: str, handle: JobHandler, stop: Event, handlers: int, prefetch: int) -> None:
+        from nats.js.errors import ServiceUnavailableError
+
         async def take(subscription: Any) -> None:
+            deadline = time.monotonic() + TIMEOUT_S
             while not stop.is_set():
-                with suppress(TimeoutError):
+                try:
                     for job in (jobs := await subscription.fetch(prefetch or 1, WAIT_S)):
                         handle(job.data)
                         await (job.ack_sync(TIMEOUT_S) if job is jobs[-1] else job.ack())
+                except TimeoutError:
+                    continue
+                except ServiceUnavailableError:  # a cluster can refuse the first fetches of a new consumer
+                    if time.monotonic() > deadline:
+                        raise
 
         async def take_all(streams: Any) -> None:
             await asyncio.gather(*map(take, [await streams.pull_subscribe(topic, group) for _ in range(handlers)]))
