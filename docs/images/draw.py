@@ -304,18 +304,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 115, 177),
-        ("Java", 134, 159),
-        ("kafka-python", 98, 131),
-        ("aiokafka", 102, 141),
-        ("Nebula", 113, 125),
+        ("confluent-kafka", 93, 98),
+        ("Java", 101, 128),
+        ("kafka-python", 89, 102),
+        ("aiokafka", 88, 92),
+        ("Nebula", 105, 145),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("nebula", 134, 347), ("confluent-kafka", 131, 323), ("aiokafka", 37, 207), ("kafka-python", 16, 41))
+    rows = (("confluent-kafka", 302, 458), ("nebula", 201, 421), ("aiokafka", 50, 257), ("kafka-python", 22, 60))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
