@@ -91,6 +91,7 @@ class ClientService(NodeService):
 
     async def finish_requests(self) -> None:
         """Close each connection after its last response."""
+        self.broker.share_sessions.stop_delivering()
         await close_connections(self.broker.server.connections, self._env.clock)
 
     def stopService(self) -> Deferred[object]:

@@ -7,6 +7,8 @@ Rules:
 2. When the session or its connection closes, the member's acquired records are released.
 3. A member that opens a new session keeps its records and may still acknowledge them.
 4. A fetch that waits when its session ends gets no records.
+5. While a stopping node closes its connections, fetches do not wait and get no records. Their acknowledgements are
+   still stored and confirmed.
 """
 
 from __future__ import annotations
@@ -79,6 +81,13 @@ class ShareSession:
         if steady is not None:
             steady.close()
 
+    def wake_fetches(self) -> None:
+        """Attempt the waiting fetches again, on the general path."""
+        self.checked = None
+        self.close_short_path()
+        for wake in list(self.wakes):
+            wake()
+
     def rotate(self, partitions: Iterable[TopicIdIndex]) -> None:
         """Move partitions that just returned records to the end, so that the others come first next time."""
         for tp in partitions:
@@ -96,6 +105,7 @@ class ShareSessions:
         self._sessions: dict[MemberKey, ShareSession] = {}
         self._size = 0
         """The number of partitions in all sessions."""
+        self.is_delivering = True
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -164,9 +174,13 @@ class ShareSessions:
             self._forget(session)
             self._over(key)
 
+    def stop_delivering(self) -> None:
+        """Respond to all fetches at once, and without records (rule 5)."""
+        self.is_delivering = False
+        for session in list(self._sessions.values()):
+            session.wake_fetches()
+
     def _forget(self, session: ShareSession) -> None:
         self._size -= len(session.partitions)
         session.connection.at_close.discard(session.ended)
-        session.close_short_path()
-        for wake in list(session.wakes):
-            wake()
+        session.wake_fetches()

@@ -120,7 +120,7 @@ COORDINATORS = (
            ShareQueue._has_spare_members, "len(self.waiting) > max(SPARE_MEMBERS, unconfirmed // 3)", "True",
            (Test(f"{QUEUES}.StateTests.test_a_write_is_not_put_off_for_the_last_members"),)),
     Mutant("the fetch of a session that has ended gets records",
-           ShareFetchAttempts._attempt, "not self._api.share_sessions.is_open(self._session)", "False",
+           ShareFetchAttempts._attempt, "sessions.is_open(self._session)", "True",
            (Test(f"{QUEUES}.WakeTests.test_a_session_that_ends_while_its_fetch_waits_gets_nothing"),)),
     Mutant("a steady member passes released records",
            SharePartition.next_undelivered,

@@ -7,6 +7,7 @@ from __future__ import annotations
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.coordinators.led_share_partition import LATE_ACCEPT_S
 from nebula.broker.kafka.apis.share_fetch import ShareApi
 from nebula.client import Retry
 from nebula.client.core import job_scheduler
@@ -165,6 +166,36 @@ class SceneTests(SynchronousTestCase):
 
     def problems(self):
         return [each["text"] for each in self.cluster.members["n1"].node.health_checks.all() if each["about"] == MAILS]
+
+    def stop_node(self):
+        """Restart the node in order, and return the seconds that its stop has taken."""
+        member, began = self.cluster.members["n1"], self.cluster.clock.now
+        process = member.machine.process
+        member.restart()
+        self.cluster.wait("the node has ended", lambda: not process.alive)
+        return self.cluster.clock.now - began
+
+    def test_idle_workers_delay_no_stop(self):
+        """If this failed, a single node would refuse connections until its workers' fetches time out."""
+        for _ in range(3):
+            CeleryWorker(self.cluster, 1)
+            self.cluster.run_for(1.4)
+        self.assertLess(self.stop_node(), 0.2)
+
+    def test_a_stopping_node_delivers_no_job(self):
+        """If this failed, a task would run twice, because its first worker cannot connect to acknowledge it."""
+        self.cluster.send(MAILS, ["healthy"], 600.0)
+        first = OneAtATime(self.cluster, 1, (MAILS,))
+        self.wait_for_runs(1)
+        self.stop_node()
+        first.exit()
+        OneAtATime(self.cluster, 1, (MAILS,))
+        member = self.cluster.members["n1"]
+        self.cluster.wait("a worker fetches", lambda: member.node and len(member.node.broker.share_sessions))
+        self.cluster.run_for(LATE_ACCEPT_S - 0.5)
+        self.stop_node()
+        self.assertEqual(len(self.cluster.runs), 1)
+        self.wait_for_runs(2)
 
     def test_an_idle_worker(self):
         """If this failed, the tasks that one worker has prefetched would keep another one idle."""

@@ -121,7 +121,8 @@ class ShareFetchAttempts:
         the wait is over.
         """
         rows: ShareRows = {}
-        if not self._api.share_sessions.is_open(self._session):
+        sessions = self._api.share_sessions
+        if not (sessions.is_delivering and sessions.is_open(self._session)):
             return rows, True
         left = self._wanted
         left = left._replace(nbytes=min(left.nbytes, self._caller.connection.max_response_bytes()))
