@@ -52,7 +52,7 @@ class SeedTests(SynchronousTestCase):
 
     def test_early_acknowledgement(self):
         """If this failed, an orderly restart of a node would run a Celery task twice."""
-        for seed in range(SEEDS):
+        for seed in (*range(SEEDS), 1400002, 1400013):
             JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2).run()
 
 

@@ -352,10 +352,14 @@ class JobCluster(SimulatedCluster):
     def drain(self, queues: tuple[str, ...] = QUEUES) -> None:
         """Wait until the queues have no unsettled job, and no job runs."""
         deadline = self.clock.now + FINISH_S
-        while any(run.outcome == "running" for run in self.runs) or not all(map(self._is_empty, queues)):
+        # A task with early acknowledgement can start, and leave its queue, while the lag is being asked for.
+        while self._has_running_jobs() or not all(map(self._is_empty, queues)) or self._has_running_jobs():
             if self.clock.now > deadline:
                 self.fail(f"guarantees 4 and 5: jobs still wait: {sorted(self.jobs.keys() - set(self.finished()))}")
             self.run_for(0.5)
+
+    def _has_running_jobs(self) -> bool:
+        return any(run.outcome == "running" for run in self.runs)
 
     def _is_empty(self, queue: str) -> bool:
         """A job moves between its partition and the schedules, so the lag must be the same before and after those."""
