@@ -166,6 +166,25 @@ class WakeTests(QueueTestCase):
         self.node.run()
         self.assertEqual((self.values(fetch), self.values(self.take("b"))), ([], ["1"]))
 
+    def test_a_stop_ends_waiting_fetches(self) -> None:
+        """If this failed, a stopping node would wait for its idle members, and give them jobs."""
+        waiting = self.take("a")
+        self.node.broker.share_sessions.stop_delivering()
+        self.publish("1")
+        self.assertEqual((self.values(waiting), self.values(self.take("b"))), ([], []))
+
+    def test_a_stop_confirms_an_acknowledgement_once_it_is_stored(self) -> None:
+        """If this failed, a job that ends during a stop could run again."""
+        fetch, stored = self.acknowledge_slowly()
+        self.node.broker.share_sessions.stop_delivering()
+        self.node.run()
+        self.assertNoResult(fetch)
+        stored.callback([0])
+        response = self.successResultOf(fetch)
+        self.assertEqual(self.got(response), [])
+        [row] = response["responses"][0]["partitions"]
+        self.assertEqual((row["partition_index"], row["acknowledge_error_code"]), (0, errors.NONE))
+
     def test_after_a_time_without_members(self) -> None:
         """If this failed, commits would leave the fast path for nobody, or a member would miss the next job."""
         self.publish("a")
