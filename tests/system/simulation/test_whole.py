@@ -58,6 +58,10 @@ class WholeTests(SynchronousTestCase):
             WORLDS["busy nodes with overlapped syncs"](seed).run()
             WORLDS["busy nodes with divided syncs"](seed).run()
 
+    def test_corruption_before_an_acknowledgement_arrives(self) -> None:
+        """If this failed, bit rot in a record that only two nodes have would lose it, or count as a missing sync."""
+        WORLDS["busy nodes with divided syncs"](1400010).run()
+
     def test_a_seed_is_repeated_exactly(self) -> None:
         """If this failed, nobody could look into a failure: the same seed would do something else in another process,
         or on a busy machine."""

@@ -372,6 +372,8 @@ class SimulatedCluster:
             return False
         if any(value in image for image in disk.durable(folder)):
             return True
+        if disk.was_corrupted(folder, value):  # between the sync and the arrival of the acknowledgement
+            return True
         journal = disk.root.durable[DATA.strip("/")].durable.get("journal")
         return journal is not None and is_journaled(journal.durable, value, LogLayout(folder).group)
 

@@ -131,13 +131,14 @@ class Faults:
 
     def rot(self, victim: Member) -> bool:
         """Flip a bit in a log, while all others have what it holds."""
-        logs = [inode for path, inode in victim.machine.files.walk(PARTITIONS) if path.endswith(".log") and len(inode)]
+        files = victim.machine.files
+        logs = [(path, len(inode)) for path, inode in files.walk(PARTITIONS) if path.endswith(".log") and len(inode)]
         if not logs or not self._may_lose():
             return False
         self._found_at = self.world.clock.now + SCRUBBED_S
-        victim.machine.files.excused = True  # a node does not go on without the controller's log
-        inode = self.rng.choice(logs)
-        inode.flip(self.rng.randrange(len(inode)), self.rng.randrange(8))
+        files.excused = True  # a node does not go on without the controller's log
+        path, size = self.rng.choice(logs)
+        files.flip(path, self.rng.randrange(size), self.rng.randrange(8))
         return True
 
     def all_lose_power(self, _victim: Member) -> bool:

@@ -123,6 +123,8 @@ class SimulatedFiles:
         self.wall_s: Callable[[], float] = lambda: 0.0
         self._rng = rng
         self._spend = spend
+        self._flips: list[tuple[str, bytes, bytes]] = []
+        """For each flipped bit: the file's directory, and its durable image before and after."""
         self._open: dict[int, Opened] = {}
         self._free_numbers: list[int] = []
         """A heap: closed descriptors below the highest that was ever open. There may be tens of thousands."""
@@ -150,6 +152,18 @@ class SimulatedFiles:
             else:
                 entry.links = 1
                 entry.settle(self._rng)
+
+    def flip(self, path: str, at: int, bit: int) -> None:
+        """Flip one bit of a file, as bit rot does."""
+        inode = self._find(path)
+        assert isinstance(inode, Inode)
+        before = bytes(inode.durable)
+        inode.flip(at, bit)
+        self._flips.append((os.path.dirname(path), before, bytes(inode.durable)))
+
+    def was_corrupted(self, folder: str, data: bytes) -> bool:
+        """Return whether `data` was durable in a file of `folder` until `flip` changed one of its bits."""
+        return any(where == folder and data in before and data not in after for where, before, after in self._flips)
 
     @property
     def opened(self) -> int:
