@@ -152,3 +152,14 @@ class PowerTests(SynchronousTestCase):
         self.assertEqual((caught.exception.errno, self.files.exists("/d/b")), (errno.EMFILE, False))
         self.files.close(fd)
         self.assertRaises(OSError, self.files.pread, fd, 1, 0)
+
+    def test_only_synced_data_with_a_flipped_bit_counts_as_corrupted(self) -> None:
+        """If this failed, bit rot anywhere on a disk would excuse an acknowledgement without a sync."""
+        self.write("/d/a", b"first second", True)
+        self.write("/d/b", b"unsynced", False)
+        self.assertFalse(self.files.was_corrupted("/d", b"first"))
+        self.files.flip("/d/a", 0, 0)
+        self.files.flip("/d/b", 0, 0)
+        corrupted = [data for data in (b"first", b"second", b"unsynced") if self.files.was_corrupted("/d", data)]
+        self.assertEqual(corrupted, [b"first"])
+        self.assertFalse(self.files.was_corrupted("/e", b"first"))
