@@ -17,7 +17,8 @@ A load can also be the name of a shape in `peers/traffic/shapes.py`, such as tra
 Each measurement has a new cluster. The systems take turns within a round, and the table has the medians of the rounds.
 A measurement counts only if every record was acknowledged and consumed, and no node has ended. "cores" is the CPU time
 of the nodes together. Above 2 % of steal time, the hypervisor's pauses hide those of the systems. `--plot` draws the
-latency over time in each load's last round, and needs matplotlib.
+latency over time in each load's last round, and needs matplotlib. "worst p99" is that of the worst minute; it and
+"MB grown" need a measurement of at least two minutes.
 
 Systems: `limit` is a C program that does only what a durable, replicated log cannot leave out; `kafka` has
 flush.messages=1, and `kafka-nosync` Kafka's default; `tls` is Nebula with TLS, SCRAM and ACLs; `python` is Nebula
@@ -75,6 +76,15 @@ HEADINGS = (
     "steal %",
 )
 DECIMALS = (0, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1)
+HEADER = f"\n{'load':<15}{'system':<13}" + "".join(f"{heading:>12}" for heading in HEADINGS)
+LONG_RUNS_ONLY = ("worst p99", "MB grown")
+MAX_STEAL_PERCENT = 2.0
+MAX_SIZE = 999_000
+"""The clients' default limit for a batch is 1 MB."""
+
+
+class HelpFormatter(argparse.RawDescriptionHelpFormatter, argparse.ArgumentDefaultsHelpFormatter):
+    """Keeps the lines of the description, and shows the defaults."""
 
 
 def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -> Measurement:
@@ -119,29 +129,33 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
 
 
 def row(load: str, system: str, result: Result) -> str:
-    cells = "".join(f"{value:>12,.{decimals}f}" for value, decimals in zip(result, DECIMALS, strict=True))
+    unmeasured = () if result.worst_minute_p99_ms else LONG_RUNS_ONLY
+    cells = "".join(
+        f"{'-':>12}" if heading in unmeasured else f"{value:>12,.{decimals}f}"
+        for heading, value, decimals in zip(HEADINGS, result, DECIMALS, strict=True)
+    )
     return f"{load:<15}{system:<13}{cells}"
 
 
 def parse_options() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=HelpFormatter)
     parser.add_argument("--systems", default="nebula,limit", help=f"of {', '.join(SYSTEMS)}")
-    parser.add_argument("--loads", default=LOADS, type=parse_loads)
-    parser.add_argument("--client", default=CLIENTS[0], choices=CLIENTS)
+    parser.add_argument("--loads", default=LOADS, type=parse_loads, help="loads and shapes, with commas")
+    parser.add_argument("--client", default=CLIENTS[0], choices=CLIENTS, help="of the load generator")
     parser.add_argument("--size", default=1024, type=int, help="bytes of each record's value")
-    parser.add_argument("--rounds", default=3, type=int)
+    parser.add_argument("--rounds", default=3, type=int, help="measurements of each load and system")
     parser.add_argument("--warm-up", default=6.0, type=float, help="seconds; more for many partitions and for Kafka")
     parser.add_argument("--seconds", default=30.0, type=float, help="of each measurement")
     parser.add_argument("--sync-delay-ms", default=0.0, type=float, help="added to each sync, as on a cloud disk")
     parser.add_argument("--json", type=Path, help="write the results of all rounds to this file")
     parser.add_argument("--plot", type=Path, help="draw the latency over time into this file")
-    parser.add_argument("--nodes", default=3, type=int, choices=(1, 3))
+    parser.add_argument("--nodes", default=3, type=int, choices=(1, 3), help="of each cluster")
     parser.add_argument("--turns", action="store_true", help="list the longest turns of the nodes' event loops")
     options = parser.parse_args()
+    check_numbers(parser, options)
+    check_outputs(parser, options)
     if options.turns and not set(options.systems.split(",")) <= {"nebula", "tls"}:
         parser.error("--turns needs --systems nebula or tls")
-    if options.plot and find_spec("matplotlib") is None:
-        parser.error("--plot needs matplotlib (pip install matplotlib)")
     options.systems = options.systems.split(",")
     if unknown := set(options.systems) - set(SYSTEMS):
         parser.error(f"--systems: {', '.join(sorted(unknown))} is not one of {', '.join(SYSTEMS)}")
@@ -156,9 +170,27 @@ def parse_options() -> argparse.Namespace:
             parser.error(f"the shape {load.name} needs --client {CLIENTS[0]}")
         if not any(map(load.runs_on, options.systems)):
             parser.error(f"none of these systems can run {load.name}")
-    if options.size < 8:
-        parser.error("--size must be at least 8, for the timestamp")
     return options
+
+
+def check_numbers(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    if not 8 <= options.size <= MAX_SIZE:
+        parser.error(f"--size must be at least 8, for the timestamp, and at most {MAX_SIZE}")
+    if options.rounds <= 0 or options.seconds <= 0:
+        parser.error("--rounds and --seconds must be positive")
+    if options.warm_up < 0 or options.sync_delay_ms < 0:
+        parser.error("--warm-up and --sync-delay-ms must not be negative")
+
+
+def check_outputs(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
+    """Refuse files that could not be written after the measurements."""
+    for path in filter(None, (options.json, options.plot)):
+        if path.is_dir() or not path.parent.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK):
+            parser.error(f"cannot write {path}: name a writable file in an existing directory")
+    if options.plot and options.plot.suffix not in (".svg", ".png", ".pdf"):
+        parser.error("--plot must end in .svg, .png or .pdf")
+    if options.plot and find_spec("matplotlib") is None:
+        parser.error("--plot needs matplotlib (pip install matplotlib)")
 
 
 def main() -> int:
@@ -179,6 +211,7 @@ def main() -> int:
     results: dict[tuple[str, str], list[Result]] = {}
     timelines: dict[tuple[str, str], list[float]] = {}
     failures = 0
+    print(HEADER, file=sys.stderr)
     with tempfile.TemporaryDirectory(prefix="nebula-traffic-") as name:
         build = Path(name)
         for _round, load, system in product(range(options.rounds), options.loads, options.systems):
@@ -192,13 +225,15 @@ def main() -> int:
             else:
                 results.setdefault((load.name, system), []).append(result)
                 print(row(load.name, system, result), file=sys.stderr)
-    print(f"\n{'load':<15}{'system':<13}" + "".join(f"{heading:>12}" for heading in HEADINGS))
+    print(HEADER)
     for (name, system), rounds in results.items():
         print(row(name, system, Result(*map(median, zip(*rounds, strict=True)))))
     print(
         f"\nLatencies in ms. {options.client}, {os.cpu_count()} cores, TCP {tcp()}, load average "
         f"{os.getloadavg()[1]:.1f}"
     )
+    if any(result.steal_percent > MAX_STEAL_PERCENT for rounds in results.values() for result in rounds):
+        print(f"Steal time exceeded {MAX_STEAL_PERCENT:g} % in at least one measurement, which raises its latencies.")
     if options.json:
         loads = {load.name: load._asdict() for load in options.loads}
         rows = [

@@ -55,6 +55,23 @@ class TrafficTests(SynchronousTestCase):
         for row in rows:
             self.assertTrue(row["end_to_end_p99_ms"] <= row["end_to_end_p999_ms"] <= row["end_to_end_max_ms"], row)
 
+    def test_bad_options_are_refused_before_measuring(self) -> None:
+        """If this failed, a mistyped option would give an empty table, or a traceback after half an hour."""
+        for option, value, reason in (
+            ("--json", "missing/results.json", "cannot write missing/results.json"),
+            ("--json", ".", "cannot write ."),
+            ("--plot", "missing/latency.svg", "cannot write missing/latency.svg"),
+            ("--plot", "latency.txt", "must end in .svg"),
+            ("--rounds", "0", "must be positive"),
+            ("--seconds", "0", "must be positive"),
+            ("--warm-up", "-1", "must not be negative"),
+            ("--size", "5000000", "at most 999000"),
+        ):
+            command = [sys.executable, BENCHMARKS / "traffic.py", option, value]
+            refused = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+            self.assertEqual(refused.returncode, 2, refused.stderr)
+            self.assertIn(reason, refused.stderr)
+
     def test_work_per_record(self) -> None:
         """If this failed, librdkafka's requests for many partitions would be handled in Python,
         or bypass the journal."""
