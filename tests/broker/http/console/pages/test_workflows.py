@@ -167,7 +167,10 @@ class WorkflowTests(BrowserTestCase):
         self.client.run(call, "hooks", group="webhooks", protocol="share", tries=1, timeout=1)
         self.client.run(call, "hooks", group="archive", tries=1, timeout=1)
         self.looked.go("#/groups")
-        self.page.get_by_role("row", name="webhooks").get_by_role("cell", name="15", exact=True).wait_for()
+        numbers = self.page.get_by_role("row", name="webhooks").locator("td.num")
+        lag, letters = numbers.nth(1), numbers.nth(3)
+        letters.get_by_text("15", exact=True).wait_for()
+        lag.get_by_text("0", exact=True).wait_for()  # it is 15 too in a sample from before the jobs ended
         self.looked.check_view("groups-with-letters")
         for group in ("archive", "webhooks"):
             self.looked.go(f"#/groups/{group}")
