@@ -142,7 +142,7 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 # `since` are required.
 _TABLE = f"""
 segment.bytes int default=8388608 low=1024 since=1 shortcuts=both broker=log.segment.bytes
-  Size at which the log rolls to a new segment file. Retention deletes whole segments.
+  Size at which the log rolls to a new segment file. Retention deletes whole segments. From 1 MiB on, a partition's first segment is smaller by up to half, so that partitions do not all roll at once.
 segment.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
 retention.ms long default=604800000 low=-1 since=1 shortcuts=both broker=log.retention.ms copied=true deletes=delete

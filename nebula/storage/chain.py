@@ -51,6 +51,10 @@ from nebula.storage.segment import (
 MAX_SLACK_BYTES = 1 << 20
 """Reserved space that may stay behind a sealed segment's end.
 Releasing it is a metadata update, which the next sync has to wait for."""
+MIN_STAGGERED_BYTES = 1 << 20
+"""Segments below Kafka's minimum size are not staggered: tests choose such sizes to get exact boundaries."""
+GOLDEN_RATIO = (1 + 5**0.5) / 2
+"""The fractional parts of its multiples are spread evenly, however many there are."""
 CURSORS = 32
 """The number of recent read positions to remember. A reader that continues from one need not search."""
 UnsyncedRange = tuple[File, Segment, int]
@@ -102,6 +106,7 @@ class Chain:
         self.report_corruption = report_corruption
         self.segment_bytes = segment_bytes
         """When a batch does not fit, the next segment begins. A batch larger than this has a segment of its own."""
+        self._first_segment_share = 1.0
         self.appended = 0
         """How many bytes were appended since the log was opened."""
         self.cursors: dict[tuple[str, Position | Offset], tuple[Position, int, Position]] = {}
@@ -211,10 +216,26 @@ class Chain:
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def stagger(self, partition: int) -> None:
+        """Let the log's first segment end early, by up to half of its size, and alike on all replicas.
+
+        Evenly loaded partitions would otherwise roll together each time. A roll is handled outside the fast path,
+        so many at once delay all writes.
+        """
+        self._first_segment_share = 1 - partition * GOLDEN_RATIO % 1 / 2
+
+    @property
+    def room(self) -> int:
+        """The bytes that still fit into the last segment. Negative if it is too large already."""
+        last, limit = self.rows[-1], self.segment_bytes
+        if not last.base.offset and limit >= MIN_STAGGERED_BYTES:
+            limit = int(limit * self._first_segment_share)
+        return limit - last.size
+
     def append(self, entries: Sequence[Entry]) -> None:
         """Write entries, without copying them."""
         group: list[Entry] = []
-        room = self.segment_bytes - self.rows[-1].size
+        room = self.room
         for entry in entries:
             if len(entry.data) > room and (group or self.rows[-1].size):
                 self._write(group)

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import re
 import signal
 import ssl
 from collections import Counter
+from itertools import product
+from pathlib import Path
 from typing import Any
 from urllib.request import urlopen
 
@@ -116,6 +119,24 @@ class FastPathTests(SynchronousTestCase):
         or the C extension and Python would disagree about TLS."""
         with ProcessCluster(3, secured=True) as cluster:
             self.assertGreater(self.publish(cluster, 1), 30)
+
+    def test_partitions_roll_apart(self) -> None:
+        """If this failed, evenly loaded partitions would roll together, or replicas at different offsets."""
+        with ProcessCluster(3) as cluster, NebulaClient(cluster.bootstrap) as client:
+            client.create_topic(TOPIC, PARTITIONS, 3, {"segment.bytes": 1 << 20})
+            for number in range(110 * PARTITIONS):
+                client.publish(TOPIC, None, os.urandom(20_000), partition=number % PARTITIONS)
+            self.assertGreater(counters(cluster)["nebula_lane_publishes_total"], 100)
+
+            def bases(name, index):
+                paths = sorted(Path(cluster.data_dir(name)).glob(f"partitions/*-{TOPIC}-{index}/*.log"))
+                return [int(path.stem.rpartition("-")[2]) for path in paths]
+
+            replicas = list(product(cluster.names, range(PARTITIONS)))
+            eventually("all replicas have rolled twice", lambda: all(len(bases(*each)) >= 3 for each in replicas))
+            for name, index in replicas:
+                first = (52, 36, 46)[index]  # a whole segment holds 52 records
+                self.assertEqual(bases(name, index), [0, first, first + 52])
 
     def test_switched_off(self) -> None:
         """If this failed, an operator who doubts the fast path could not do without it."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -23,6 +24,7 @@ from tests.support.simulator.disk import SimulatedDisk
 
 TIER = "quick"
 
+MIB = 1 << 20
 SYNCS = ("sync", "sync_dir", "replace")
 
 
@@ -103,6 +105,40 @@ class RollTests(SynchronousTestCase):
         self.assertTrue(self.log.checkpoint_soon(1, lambda: None))
         self.background.run()
         self.assertFalse(self.log.checkpoint_soon(1, lambda: None))
+
+
+class StaggerTests(SynchronousTestCase):
+    """The first segments of a topic's partitions."""
+
+    def staggered(self, partition, segment_bytes=MIB):
+        log = create(StoppableDisk(), segment_bytes)
+        log.chain.stagger(partition)
+        return log
+
+    def test_first_segments_end_apart(self):
+        """If this failed, evenly loaded partitions would roll together, and delay all writes."""
+        for count in (3, 16, 100):
+            sizes = sorted(self.staggered(partition).chain.room for partition in range(count))
+            self.assertGreater(sizes[0], MIB // 2)
+            self.assertEqual(sizes[-1], MIB)
+            self.assertGreater(min(larger - smaller for smaller, larger in pairwise(sizes)), MIB / count / 6)
+
+    def test_small_segments_keep_their_size(self):
+        """If this failed, users' tests of retention and compaction would find other records."""
+        self.assertEqual(self.staggered(1, MIB - 1).chain.room, MIB - 1)
+
+    def test_a_first_segment_that_is_larger_already(self):
+        """If this failed, a log of an earlier release would lose records, or its segment would never end."""
+        log = create(StoppableDisk(), MIB)
+        entries = [mark(1, log.end())]
+        for size in (MIB - 1000, 10):
+            entries.append(data(entries[-1].end, 1, size))
+        log.append(entries[:2])
+        log.chain.stagger(1)
+        log.append(entries[2:])
+        self.assertEqual([row.base.offset for row in log.rows()], [0, 1])
+        self.assertEqual(log.chain.room, MIB - len(entries[2].data))
+        self.assertEqual(content(log), joined(entries))
 
 
 class StaleBatchTests(SynchronousTestCase):

@@ -194,7 +194,7 @@ class AttachedReplicas:
     def submit(self, replica: Replica) -> bool:
         """Let the next wait write a leader's pending entries.
         Return False if it is not attached, or they need a new segment."""
-        if replica.group not in self.attached or replica.raft.tail.pending_bytes > _segment_room(replica):
+        if replica.group not in self.attached or replica.raft.tail.pending_bytes > replica.log.chain.room:
             return False
         self.submitted[replica.group] = self._commit_changed[replica.group] = replica
         return True
@@ -583,14 +583,9 @@ class AttachedReplicas:
             self.detach(replica)  # Python sends to a follower whose window is full
 
 
-def _segment_room(replica: Replica) -> int:
-    chain = replica.log.chain
-    return chain.segment_bytes - chain.rows[-1].size
-
-
 def _capacity(replica: Replica) -> int:
     """The bytes that the fast path may append: within the segment, and within a leader's limit of uncommitted bytes."""
-    lead, room = replica.raft.lead, _segment_room(replica)
+    lead, room = replica.raft.lead, replica.log.chain.room
     return room if lead is None else min(room, lead.max_uncommitted - lead.uncommitted)
 
 

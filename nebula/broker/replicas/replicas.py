@@ -165,6 +165,8 @@ class Replicas(ReplicaListener):
             return replica
         self._removal.finish(group)
         log = self._files.open(group, name, voters, segment_bytes)
+        if tp is not None:
+            log.chain.stagger(tp.partition)
         term, voted_for = self._ballots.ballots.get(group, (term, None))
         raft = RaftNode(
             self.me,
