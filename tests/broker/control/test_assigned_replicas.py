@@ -287,6 +287,12 @@ class AssignmentTests(Beside):
         self.apply(EditConfigs("topic", "t", (("write.caching", "set", "true"), ("min.insync.replicas", "set", "2"))))
         self.assertEqual([(p.caching, p.min_durable) for p in (t, u)], [(True, 1), (False, 1)])
 
+    def test_first_segments_are_staggered(self):
+        """If this failed, evenly loaded partitions would roll together, and delay all writes."""
+        self.create("t", 3)
+        logs = [self.node.replicas.by_name["t", partition].log for partition in range(3)]
+        self.assertEqual([round(log.chain.room / log.segment_bytes, 2) for log in logs], [1.0, 0.69, 0.88])
+
     def test_min_insync_replicas_of_few_replicas(self) -> None:
         """If this failed, min.insync.replicas=2 would stop all publishes and commits on one node,
         or not count on two."""
