@@ -212,7 +212,8 @@ def opened(world: World, names: Sequence[str]) -> Iterator[str]:
     world.end(name, signal.SIGKILL)
     try:
         world.wait_whole_without(name)
-    except ClusterFailed:
+    except ClusterFailed as failed:
+        world.timeline.failed.append(f"the cluster did not tolerate the failure of {name} alone: {failed}")
         world.cluster.spawn(name)
         raise
     yield name

@@ -18,7 +18,7 @@ from nebula.records.record import build_batch
 from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ClusterFailed
 from nebula.testing.storm import __main__ as command
-from nebula.testing.storm import faults, machines, nodes, playing, series, shelter, storm, world
+from nebula.testing.storm import disk_faults, faults, machines, nodes, playing, series, shelter, storm, world
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
 from nebula.testing.storm.producers import Kind
@@ -138,6 +138,14 @@ class OutcomeTests(WorldCase):
         """If this failed, a storm would pass with a node that never catches up."""
         self.cluster.unready.add("n3")
         self.assertEqual(rules(self.play().violations), ["not at rest"])
+
+    def test_one_failure_must_be_tolerated(self):
+        """If this failed, a storm would pass although a partition had no leader while a single node was down."""
+        self.cluster.unready.add("n3")
+        with self.assertRaises(ClusterFailed), disk_faults.opened(self.world, ["n1"]):
+            self.fail("the disk may lose nothing yet")
+        self.cluster.unready.clear()
+        self.assertEqual((rules(self.play().violations), self.cluster.spawned), (["operation failed"], ["n1"]))
 
     def test_a_move_that_does_not_end(self):
         """If this failed, a storm would pass with a reassignment that is stuck."""
