@@ -237,7 +237,11 @@ class Health:
             return "stopped because of corruption"
         if replica.log.quarantine is not None:
             return "corrupt, being repaired from the leader"
-        return "" if self._cluster.me in replica.members.voters or self._is_lost(group) else "not a voter yet"
+        me, voters = self._cluster.me, replica.members.voters
+        if me not in voters:
+            return "" if self._is_lost(group) else "not a voter yet"
+        # Until the old disk is removed, three replicas are three of four voters, and tolerate no failure.
+        return "the old disk is still a voter" if any(each.node == me.node and each != me for each in voters) else ""
 
     async def _leader_high_watermarks(self) -> tuple[dict[GroupID, Offset], list[str]]:
         """The high watermarks of the local replicas' leaders, and the reasons why some are unknown.

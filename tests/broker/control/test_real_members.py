@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import signal
+from urllib.request import urlopen
 
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
@@ -41,6 +42,21 @@ class MemberTests(ThreeNodes):
         load.finish()
         self.create("new-one", 1)
         cluster.restart(other)
+        self.same_records("kept", load)
+
+    def test_disks_are_replaced_in_turn(self):
+        """If this failed, a script that waits for `/readyz` before it replaces the next disk would lose the quorum."""
+        cluster = self.cluster
+        self.create("kept", 12)
+        load = self.load("kept")
+        load.send(300)
+        load.finish()
+        for name in cluster.names:
+            cluster.kill(name)
+            cluster.wipe(name)
+            cluster.spawn(name)
+            url = f"http://127.0.0.1:{cluster.port(name) + 3000}/readyz"
+            eventually(f"{name} is ready", lambda: urlopen(url, timeout=20).read())
         self.same_records("kept", load)
 
     def same_records(self, topic: str, load: Load) -> None:

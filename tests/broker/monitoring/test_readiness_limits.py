@@ -83,6 +83,14 @@ class ReadinessLimitTests(StandIn):
         ):
             self.assertEqual(self.missing(), [behind, *expected])
 
+    def test_the_old_disk_must_be_removed(self):
+        """If this failed, replacing the next node's disk would leave two of four voters, and no quorum."""
+        self.replicas[0], self.leaders[0] = Replica("controller", 0, 10), "n2"
+        for node, expected in (("n1", ["the old disk is still a voter: controller, t-0"]), ("n2", [])):
+            for group in (0, 1):
+                self.replicas[group].members.voters = (*VOTERS, Voter(node, "old"))
+            self.assertEqual(self.missing(), expected)
+
     def test_only_a_lost_single_replica_is_ignored(self):
         """If this failed, a node would wait for ever for a lost partition, or not wait for one that can be repaired."""
         self.replicas[1].members.voters, self.leaders[1] = (), None
