@@ -396,6 +396,27 @@ class TroubleTests(SynchronousTestCase):
         for each in promises:
             self.assertIn("stars-0 is being restored", str(each.error))
 
+    def test_a_timeout_names_the_missing_leader(self) -> None:
+        """Without a quorum there is no producer ID either, and the request for one times out with the record."""
+        world = World(delivery_timeout=3.0)
+        world.topic("stars", 1)
+        world.logs["stars", 0].leader = -1
+
+        def refuse(link: Any, request: wire.Request) -> bool:
+            if request.api_key != INIT_PRODUCER_ID:
+                return False
+            link.answer(request, {"error_code": errors.COORDINATOR_NOT_AVAILABLE})
+            return True
+
+        world.on_request, promises = refuse, []
+        for _ in range(40):
+            promises.append(world.core.publisher.one("stars", world.core.producer.prepared("k", "v"), 1.0))
+            promises.append(world.core.producer.publish("stars", "k", "v"))
+            world.run(0.1)
+        for each in promises:
+            self.assertEqual(world.failure(each), "DeliveryTimeout")
+            self.assertIn("stars-0 has no leader", str(each.error))
+
     def test_too_large_together(self) -> None:
         """If this failed, a batch above the topic's limit would fail although each record is below it."""
         world = World()

@@ -166,7 +166,8 @@ class Sender:
     def _no_identity(self, error: ClientError) -> None:
         """The cluster gives no producer id.
         If no retry helps against that, the batches that wait for one have failed."""
-        self.last_error = error
+        if not self._looking or self.last_error is None:  # a missing leader is the more useful cause
+            self.last_error = error
         if not error.retriable:
             self._owner.refuse_unnumbered(error)
 
