@@ -142,13 +142,13 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 # `since` are required.
 _TABLE = f"""
 segment.bytes int default=8388608 low=1024 since=1 shortcuts=both broker=log.segment.bytes
-  Size at which the log rolls to a new segment file. Retention deletes whole segments. From 1 MiB on, a partition's first segment is smaller by up to half, so that partitions do not all roll at once.
+  Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 50 to 100 % of it, so that partitions do not all roll at once.
 segment.ms long default=604800000 low=1 since=1 shortcuts=both broker=log.roll.ms
   Age at which the log rolls to a new segment file, even if the current one is not full.
 retention.ms long default=604800000 low=-1 since=1 shortcuts=both broker=log.retention.ms copied=true deletes=delete
   How long records are retained; -1 means forever. Records that an active consumer group has not consumed are retained longer.
 retention.bytes long default=-1 low=-1 since=1 shortcuts=both broker=log.retention.bytes copied=true deletes=delete
-  Approximate maximum size of each partition; -1 means no limit. Only whole segments are deleted.
+  Size above which a partition's oldest segments are deleted; -1 means no limit. Only whole segments are deleted, and only at each retention check, so a partition can be larger.
 nebula.retention.segments long default=-1 low=-1 since=1 shortcuts=both deletes=delete
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true since=1 shortcuts=both
@@ -271,11 +271,11 @@ leader.replication.throttled.replicas list default= since=1 shortcuts=both
 index.interval.bytes int default=4096 since=1 shortcuts=both broker=log.index.interval.bytes broker_since=2
   No effect: the log's index has its own spacing. In Kafka, the number of bytes between index entries.
 preallocate boolean default=false since=1 shortcuts=both broker=log.preallocate broker_since=2
-  No effect: Nebula always preallocates a partition's segments, except the first.
+  No effect: Nebula decides by itself which segment files to preallocate. In Kafka, whether a new segment file is preallocated.
 segment.index.bytes int default=10485760 low=4 since=1 shortcuts=both broker=log.index.size.max.bytes broker_since=2
   No effect: indexes grow as needed. In Kafka, the size of an index file.
 segment.jitter.ms long default=0 since=1 shortcuts=both broker=log.roll.jitter.ms
-  No effect: a segment rolls when a batch arrives, so partitions do not all roll at once. In Kafka, a random variation of segment.ms.
+  No effect: segment.ms applies as it is set. In Kafka, a random variation of segment.ms.
 """  # noqa: E501
 """Configs that tools and frameworks set or copy by themselves."""
 
