@@ -105,7 +105,7 @@ class ClusterMembership(NodeService, ReplicaListener):
         )
         self.mover = ReplicaMover(
             replicas,
-            links.connected,
+            host.presence.reached,
             self._reached,
             lambda voter: links.is_stable(voter.node, settings.leader_return),
             lambda group: self.view.state.changes_members_in_markers(group),

@@ -48,6 +48,7 @@ class ReplicaMover:
 
     _replicas: Replicas
     _connected: Callable[[Voter], bool]
+    """Whether a voter's node is connected and sends heartbeats. A hung node keeps its connections."""
     _reached: Callable[[GroupID, tuple[Voter, ...]], None]
     """Called with a group and its target voters once they are committed,
     if the group was reassigned or a report was requested."""
@@ -89,7 +90,7 @@ class ReplicaMover:
         """
         led = [replica for replica in self._due(now, unsettled) if goals.get(replica.group)]
         self._forget()
-        self._feeding = {p.group for p in led if (p.members.learners or not p.elected) and p.group != CONTROLLER}
+        self._feeding = {replica.group for replica in led if replica.group != CONTROLLER and self._feeds(replica)}
         self.handing = 0
         self._busy = set()
         for replica in led:
@@ -114,6 +115,11 @@ class ReplicaMover:
     def moving(self) -> int:
         """Groups led here that are not at their goal, as of the last tick."""
         return len(self._busy)
+
+    def _feeds(self, replica: Replica) -> bool:
+        """Whether a group counts toward `CATCHING_UP`. A learner that is down receives nothing, and must not block
+        the other groups."""
+        return not replica.elected or any(map(self._connected, replica.members.learners))
 
     def _forget(self) -> None:
         """Forget changes that are committed, and all about groups that are not led here any more."""

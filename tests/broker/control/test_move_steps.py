@@ -132,6 +132,17 @@ class MoveStepTests(SynchronousTestCase):
         self.lead("a", groups=range(1, CATCHING_UP + 3))
         self.assertEqual(self.tick("ab"), ["a+b"] * CATCHING_UP)
 
+    def test_learners_that_are_down_do_not_count_toward_the_limit(self):
+        """If this failed, moves to a node that is down would block all other moves, and the repair of a new disk."""
+        for down, expected in (("d", ["abc+e"] * CATCHING_UP), ("", [])):
+            self.lead("abc", down=down, behind="d", groups=range(1, 3 * CATCHING_UP))
+            goals = dict.fromkeys(self.groups, nodes("abe"))
+            for group in range(1, CATCHING_UP + 1):
+                self.groups[group].members = SimpleNamespace(**vars(self.members) | {"learners": nodes("d")})
+                goals[group] = nodes("abd")
+            self.mover.tick(0.0, goals, set(goals))
+            self.assertEqual(self.steps, expected)
+
     def test_only_a_fit_node_gets_its_leaderships_back(self):
         """If this failed, a node that cannot serve would lead, or get all elections at once."""
         for facts in ({}, {"down": "b"}, {"behind": "b"}, {"may_take_over": lambda *_: False}):
