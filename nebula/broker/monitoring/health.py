@@ -195,7 +195,15 @@ class Health:
 
     def _is_behind(self, group: GroupID, high_watermark: Offset) -> bool:
         replica = self._replicas.groups.get(group)
-        return replica is not None and replica.end.offset < high_watermark
+        return replica is not None and replica.end.offset < high_watermark and not self._is_leaving(replica)
+
+    def _is_leaving(self, replica: Replica) -> bool:
+        """Whether an abandoned reassignment created this replica, and it has no vote. It will never catch up, and is
+        deleted only when the partition's next reassignment ends."""
+        if self._cluster.me in replica.members.voters:
+            return False
+        info = self._cluster.partition(replica.group)
+        return info is not None and self._cluster.me.node in info.leaving
 
     async def _non_voting_replicas(self) -> list[tuple[GroupID, str]]:
         """This node's replicas that do not count as voters yet, with their names. Their partitions have one voter fewer

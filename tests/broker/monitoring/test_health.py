@@ -62,6 +62,7 @@ class StandIn(SynchronousTestCase):
             live_leader=lambda group: (self.leaders[group], 1),
             state=SimpleNamespace(topics=SimpleNamespace(topics={"t": topic}), nodes=both),
             topic={"t": topic}.get,
+            partition=lambda _group: SimpleNamespace(hosts=both, leaving=()),
             is_there=lambda name: name == "n1" or name in self.others,
             is_current_topic=lambda _name, _row: True,
             up=lambda: {"n1": VOTERS[0].incarnation, **self.others},

@@ -124,6 +124,19 @@ class ReadinessLimitTests(StandIn):
         self.cluster.topic("t").partitions.append(SimpleNamespace(group=9, replicas=("n2",)))
         self.assertEqual(self.missing(), [])
 
+    def test_the_replica_of_an_abandoned_reassignment(self):
+        """If this failed, redirecting a reassignment would keep its first target unready until the second has ended."""
+        placement, replica = self.cluster.topic("t").partitions[0], self.replicas[1]
+        placement.replicas, replica.end_offset = ("n2",), 9
+        self.cluster.partition = lambda _group: placement
+        behind = ["not caught up: t-1 (1 record behind)"]
+        for placement.leaving, replica.members.voters, expected in (
+            (("n1",), VOTERS[1:], []),
+            (("n1",), VOTERS, behind),
+            (("n3",), VOTERS[1:], behind),
+        ):
+            self.assertEqual(self.missing(), expected)
+
     def test_the_offsets_of_every_leader_count(self):
         """If this failed, a node would be ready when it has caught up with only one of its leaders."""
         self.leaders[2], self.replicas[1].end_offset = "n3", 9
