@@ -98,7 +98,13 @@ class World:
         """Wait until the other nodes have everything that one of them has, so that this one may lose it."""
         for name in self.cluster.names:
             if name != missing:
-                eventually(f"{name} has all records", lambda: self.is_ready(name), READY_S)
+                eventually(f"{name} has all records", lambda: self._require_ready(name), READY_S)
+
+    def _require_ready(self, name: str) -> bool:
+        """:raises LookupError: the node is not ready. `eventually` reports the reasons if that lasts."""
+        if reasons := self.missing(name):
+            raise LookupError(reasons)
+        return True
 
     def missing(self, name: str) -> str:
         """The reasons on the node's `readyz` page; empty if it is ready. :raises OSError: the node is not listening."""
