@@ -5,6 +5,8 @@ from __future__ import annotations
 import signal
 from urllib.request import urlopen
 
+from nebula.broker.control.replica_mover import CATCHING_UP
+from nebula.client.core import apis
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import Load, ThreeNodes, membership, voter_of
@@ -58,6 +60,34 @@ class MemberTests(ThreeNodes):
             url = f"http://127.0.0.1:{cluster.port(name) + 3000}/readyz"
             eventually(f"{name} is ready", lambda: urlopen(url, timeout=20).read())
         self.same_records("kept", load)
+
+    def test_moves_to_a_hung_node_block_no_others(self):
+        """If this failed, learners that receive nothing would use up their leader's limit of new replicas."""
+        cluster = self.cluster
+        leader = cluster.controller()
+        hung, healthy = (name for name in cluster.names if name != leader)
+        client = cluster.client(leader)
+        self.addCleanup(client.close)
+        ids = {cluster.node_of(row["node_id"]): row["node_id"] for row in client.metadata([])["brokers"]}
+        targets = dict(enumerate([hung] * CATCHING_UP + [healthy]))
+        placed = [{"partition_index": index, "broker_ids": [ids[leader]]} for index in targets]
+        topic = {"name": "moved", "num_partitions": -1, "replication_factor": -1, "assignments": placed}
+        client.call(apis.CREATE_TOPICS, 5, {"timeout_ms": 30_000, "topics": [topic]})
+        for index in targets:
+            cluster.leader_of("moved", index)
+        cluster.processes[hung].send_signal(signal.SIGSTOP)
+        self.addCleanup(cluster.processes[hung].send_signal, signal.SIGCONT)
+        moves = [{"partition_index": index, "replicas": [ids[name]]} for index, name in targets.items()]
+        request = {"timeout_ms": 30_000, "topics": [{"name": "moved", "partitions": moves}]}
+        client.call(apis.ALTER_REASSIGNMENTS, 0, request)
+
+        def moving():
+            topics = client.call(apis.LIST_REASSIGNMENTS, 0, {"topics": None})["topics"]
+            return {row["partition_index"] for each in topics for row in each["partitions"]}
+
+        eventually("only the moves to the hung node remain", lambda: moving() == set(range(CATCHING_UP)), 20)
+        cluster.processes[hung].send_signal(signal.SIGCONT)
+        eventually("all moves end", lambda: not moving())
 
     def same_records(self, topic: str, load: Load) -> None:
         """As `check`, where membership changes have taken offsets too:
