@@ -137,6 +137,7 @@ def drain(node: str, fewer: bool, brokers: Any) -> int:
         replica_moves.watch(
             lambda: sum(which.id in each.removing for each in client.moving().values()), f"draining {which.name}"
         )
+        replica_moves.verify_drained(client, which.id)
         if marked and which.up:
             _wait_for_vote_to_move(client, which)
         elif not marked and len(_controller_voters(client)) == 2 and which.id in _controller_voters(client):
@@ -286,6 +287,7 @@ def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brok
                 {tp: size or 0 for tp, size in copied.items()},
                 replica_moves.Pacer(max_moves, throttle),
             )
+            replica_moves.verify_moved(client, moves)
     if yes or not moves:
         click.echo("the cluster is balanced" + ("; the leaders will change within seconds" if moves else ""), err=True)
 
@@ -341,6 +343,7 @@ def spread(yes: bool, brokers: Any) -> int:
         if moves and yes:
             replica_moves.start(client, moves)
             replica_moves.watch(lambda: len(client.moving().keys() & moves.keys()), "spreading")
+            replica_moves.verify_moved(client, moves)
     if not moves:
         click.echo("all partitions are spread as far as possible", err=True)
     else:

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 PAUSE_S = 0.3
 REPORT_EVERY_S = 10.0
 """Seconds between progress lines when standard error is not a terminal."""
+METADATA_LAG_S = 10.0
+"""How long the metadata may take to show a finished reassignment."""
 PARTITIONS_PER_REQUEST = 200
 """Partitions in one request."""
 WantedReplicas = dict["TopicPartition", list[int]]
@@ -72,16 +74,20 @@ def member(known: Sequence[NamedNode], text: str) -> NamedNode:
     raise click.UsageError(f"there is no node {text!r}. Nodes: {', '.join(each.name for each in known)}")
 
 
-def current_replicas(client: Any) -> WantedReplicas:
-    """Where each partition shall be: as it is, or where it is on its way to."""
+def _assigned_replicas(client: Any) -> WantedReplicas:
+    """The replicas of each partition in the metadata. One that moves has its old and its new ones."""
     from nebula.model import TopicPartition
 
-    found = {
+    return {
         TopicPartition(topic.name, each.partition): list(each.replicas)
         for topic in client.describe_topics(internal=True, offsets=False)
         for each in topic.partitions
     }
-    return found | {tp: move.goal for tp, move in client.moving().items()}
+
+
+def current_replicas(client: Any) -> WantedReplicas:
+    """Where each partition shall be: as it is, or where it is on its way to."""
+    return _assigned_replicas(client) | {tp: move.goal for tp, move in client.moving().items()}
 
 
 def racks(client: Any) -> dict[int, str]:
@@ -128,6 +134,29 @@ def watch(left: Callable[[], int], label: str) -> None:
             with suppress(ClientError):
                 before, now = now, left()
                 done(before - now)
+
+
+def verify_moved(client: Any, moves: WantedReplicas) -> None:
+    """:raises click.ClickException: a partition exists, but is not on the nodes that `moves` gives it."""
+    _verify(client, lambda tp, nodes: tp not in moves or set(nodes) == set(moves[tp]))
+
+
+def verify_drained(client: Any, node: int) -> None:
+    """:raises click.ClickException: the node has a replica."""
+    _verify(client, lambda _tp, nodes: node not in nodes)
+
+
+def _verify(client: Any, is_placed: Callable[[TopicPartition, list[int]], bool]) -> None:
+    """Check the result of reassignments that have ended, because a cancelled one ends too."""
+    deadline = time.monotonic() + METADATA_LAG_S
+    while misplaced := [tp for tp, nodes in _assigned_replicas(client).items() if not is_placed(tp, nodes)]:
+        if time.monotonic() >= deadline:
+            raise click.ClickException(
+                f"{format_count(len(misplaced), 'partition')} did not move as requested, such as {misplaced[0]}. "
+                "Another command may have cancelled or replaced the reassignment. "
+                f"See `nebula topic describe {misplaced[0].topic}`"
+            )
+        time.sleep(PAUSE_S)
 
 
 class Pacer:

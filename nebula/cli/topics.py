@@ -422,10 +422,10 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
                 "To choose it, rerun with --replicas",
                 err=True,
             )
-        replica_moves.start(
-            client, {tp: (turn if partition is None else goal)[:replicas] for tp, turn in turns.items()}
-        )
+        moves = {tp: (turn if partition is None else goal)[:replicas] for tp, turn in turns.items()}
+        replica_moves.start(client, moves)
         replica_moves.watch(lambda: len(client.moving().keys() & turns.keys()), f"moving {name}")
+        replica_moves.verify_moved(client, moves)
     click.echo(f"{name} is on {', '.join(word.strip() for word in nodes.split(','))}", err=True)
 
 

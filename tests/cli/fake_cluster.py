@@ -161,6 +161,8 @@ class FakeClusterCase(CommandCase):
     def setUp(self):
         super().setUp()
         self.nodes, self.topics, self.configs = {}, {}, {}
+        self.moves_finish = True
+        """Whether the metadata shows the reassignments that the running command has requested."""
         self.unreachable = {}
         """The error of a connection to a node, by its ID."""
         for number in (1, 2, 3):
@@ -251,6 +253,10 @@ class FakeClusterCase(CommandCase):
         if name not in self.topics:
             raise NoSuchTopic(name)
         rows = [each if offsets else each._replace(low=-1, high=-1) for each in self.topics[name]]
+        for method, *arguments in self.client.changes:
+            if method == "move_replicas" and self.moves_finish:
+                (moves,) = arguments
+                rows = [each._replace(replicas=moves.get((name, each.partition)) or each.replicas) for each in rows]
         return TopicInfo(name, "", name.startswith("__"), rows)
 
     def _describe_topics(self, names=None, internal=False, offsets=True):
