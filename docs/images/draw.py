@@ -304,18 +304,18 @@ def plot(title: str, unit: str, rows: tuple[tuple[str, float, float], ...], name
 def silences() -> Picture:
     """The pause that a producer sees when a leader is killed, by `benchmarks/failover.py`."""
     rows = (
-        ("confluent-kafka", 93, 98),
-        ("Java", 101, 128),
-        ("kafka-python", 89, 102),
-        ("aiokafka", 88, 92),
-        ("Nebula", 105, 145),
+        ("confluent-kafka", 91, 125),
+        ("Java", 101, 106),
+        ("kafka-python", 89, 98),
+        ("aiokafka", 90, 109),
+        ("Nebula", 94, 137),
     )
     return plot("Producer pause after kill -9 of the leader", "ms", rows, ("median", "maximum"))
 
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("confluent-kafka", 302, 458), ("nebula", 201, 421), ("aiokafka", 50, 257), ("kafka-python", 22, 60))
+    rows = (("confluent-kafka", 234, 393), ("nebula", 175, 407), ("aiokafka", 50, 300), ("kafka-python", 23, 61))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
