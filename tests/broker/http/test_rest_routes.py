@@ -181,8 +181,8 @@ class ResponseTests(RestSiteCase):
     def test_a_client_that_stops_reading(self):
         """If this failed, a slow client would fill the node's memory, or a stalled one would keep its reader."""
         for resumes in True, False:
-            waiting = Deferred()
-            client = self.stream(waiting, b"second", Deferred())
+            waiting, last = Deferred(), Deferred()
+            client = self.stream(waiting, b"second", last)
             client.producer.pauseProducing()
             waiting.callback(b"first")
             self.clock.advance(server.STALLED_S - 1)
@@ -191,6 +191,8 @@ class ResponseTests(RestSiteCase):
                 client.producer.resumeProducing()
             self.clock.advance(1)
             self.assertEqual([b"second" in client.value(), not client.aborted, not self.closed], [resumes] * 3)
+            last.callback(b"last")
+            self.assertEqual((self.closed, client.value().endswith(LAST_CHUNK)), (True, resumes))
 
     def test_held_events_are_limited_in_size(self):
         """If this failed, large events for a stalled reader would fill the memory, or a slow reader be dropped."""
