@@ -42,7 +42,9 @@ SEVENTH: Level = 7
 """Version 0.5.0."""
 EIGHTH: Level = 8
 """Version 0.6.0."""
-NEWEST: Level = EIGHTH
+NINTH: Level = 9
+"""Version 0.7.0."""
+NEWEST: Level = NINTH
 """The highest level that this release supports."""
 CONSUMER_PROTOCOL: Level = THIRD
 """Groups with server-side assignment (KIP-848, KIP-1071), and per-group configs."""

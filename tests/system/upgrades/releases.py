@@ -15,7 +15,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import NamedTuple
 
-from nebula.levels import FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, Level
+from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, THIRD, Level
 from nebula.testing.processes import ClusterFailed, ProcessCluster
 from tests.support import ROOT
 
@@ -44,6 +44,7 @@ RELEASES = (
     Release("31015ad4", FIFTH),
     Release("9f7c0977", SIXTH),
     Release("7adb52a2", SEVENTH),
+    Release("add1c293", EIGHTH),
 )
 
 

@@ -69,6 +69,10 @@ class ReleasedTests(SynchronousTestCase):
         """If this failed, the client would no longer do what the tests of the latest release require of it."""
         self.check(RELEASES[-1])
 
+    def test_seventh_release(self) -> None:
+        """If this failed, the client would no longer do what the tests of 0.5.0 require of it."""
+        self.check(RELEASES[6])
+
     def test_sixth_release(self) -> None:
         """If this failed, the client would no longer do what the tests of 0.4.0 require of it."""
         self.check(RELEASES[5])

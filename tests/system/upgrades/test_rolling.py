@@ -87,6 +87,10 @@ class RollingTests(UpgradeCase):
         """If this failed, a cluster of 0.4.0 could not be upgraded one node at a time."""
         self.upgrade(RELEASES[5])
 
+    def test_from_the_seventh_release(self) -> None:
+        """If this failed, a cluster of 0.5.0 could not be upgraded one node at a time."""
+        self.upgrade(RELEASES[6])
+
     @in_tier("gate")
     def test_from_the_latest_release(self) -> None:
         """If this failed, a cluster of the latest release could not be upgraded one node at a time."""

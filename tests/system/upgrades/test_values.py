@@ -72,6 +72,10 @@ class ValueTests(SynchronousTestCase):
         self.compare(RELEASES[-1])
         self.assertEqual(pair_of(RELEASES[-1]).unsupported, {})
 
+    def test_seventh_release(self) -> None:
+        """If this failed, a script or program would get other results after an upgrade from 0.5.0."""
+        self.compare(RELEASES[6])
+
     def test_sixth_release(self) -> None:
         """If this failed, a script or program would get other results after an upgrade from 0.4.0."""
         self.compare(RELEASES[5])
