@@ -9,6 +9,8 @@ from nebula.client.core import offsets
 from nebula.client.core.apis import FETCH
 from nebula.client.core.offsets import timestamps
 from nebula.model import TopicPartition
+from nebula.records.batch import stamp
+from nebula.records.control import TransactionEnd, end_batch, voters_batch, without_voters
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.world import FakeLink, World
@@ -45,6 +47,22 @@ class AgeTests(SynchronousTestCase):
         self.world.logs["stars", 1].leader = 3  # it has moved; we do not know yet
         self.world.logs["stars", 2].start = 4
         self.assertEqual(self.ask(0, 0, 0, 0), [1000, None, None, 1000])
+
+    def test_offsets_without_records(self) -> None:
+        """If this failed, a membership change would seem to have waited since 1970, or a marker would count as lag."""
+        for number in (0, 1):
+            log = self.world.logs["stars", number]
+            for _ in range(3):  # more than one response holds
+                change = voters_batch((), (), 0)
+                stamp(change, log.end, 1)
+                log.batches += map(bytearray, without_voters(change))
+                log.end += 1
+            log.append(end_batch(-1, 0, TransactionEnd(True, 0), 2500))
+        self.world.logs["stars", 0].append(build_batch([(None, b"z", (), 3000)]))
+        began_ms = self.world.core.cluster.environment.wall_ms()
+        behind, at_end = self.ask(4, 4)
+        self.assertEqual(behind, 3000)
+        self.assertGreaterEqual(at_end, began_ms)
 
     def crowded(self, link: FakeLink, request: wire.Request) -> bool:
         """Only the first partition of a request has room in its answer,

@@ -111,6 +111,18 @@ class LagTests(GroupCase):
         self.always(apis.LIST_OFFSETS, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
         self.fails(raised.NotAuthorised, self.client.group_lag("g"))
 
+    def test_membership_changes_are_no_lag(self):
+        """If this failed, a group at the end of a partition that an earlier release moved would seem to lag."""
+        self.classic_group()
+        self.always(apis.LIST_OFFSETS, one_partition(offset=7, records_end=5))
+        self.always(apis.OFFSET_FETCH, one_partition(committed_offset=5))
+        self.assertEqual([each[2:5] for each in self.result(self.client.group_lag("g"))], [(5, 7, 0)])
+        self.assertTrue(self.sent(apis.LIST_OFFSETS)[0]["with_records_end"])
+        self.respond(apis.LIST_OFFSETS, one_partition(offset=7, records_end=5), one_partition(offset=2))
+        self.always(apis.OFFSET_FETCH, one_partition(committed_offset=4))
+        (row,) = self.result(self.client.group_lag("g", seconds=True))
+        self.assertEqual((row.end, row.lag, round(row.seconds)), (7, 1, 60))
+
     def test_share_group(self):
         """If this failed, a queue would seem to have no position, or an unknown state would seem empty."""
         self.share_group()

@@ -365,31 +365,34 @@ class GroupCalls:
 
         :raises InvalidGroup: there is no such group.
         """
-        info = await self.describe(name, deadline)
+        info, records_ends = await self.describe(name, deadline), dict[TopicPartition, int]()
         if info.protocol == "share":
             shared = await self.share_offsets(name, deadline)
-            found = await list_ends(self._cluster, shared, deadline)
+            found = await list_ends(self._cluster, shared, deadline, records_ends)
             rows = [Lag(*tp, shared[tp][0], end, shared[tp][1], "", "") for tp, end in sorted(found.items())]
-            return await self._with_seconds(rows, deadline) if seconds else rows
+            return await self._with_seconds(rows, found | records_ends, deadline) if seconds else rows
         readers = {tp: member.id for member in info.members for tp in member.assignment}
         committed = await self.offsets(name, deadline)
-        ends = await list_ends(self._cluster, {*committed, *readers}, deadline)
-        late = [tp for tp, end in ends.items() if 0 <= committed.get(tp, CommittedOffset(-1)).offset < end]
+        ends = await list_ends(self._cluster, {*committed, *readers}, deadline, records_ends)
+        records_ends = ends | records_ends
+        late = [tp for tp, end in records_ends.items() if 0 <= committed.get(tp, CommittedOffset(-1)).offset < end]
         starts = await list_offsets(self._cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
         rows = []
         for tp in sorted(ends):
             offset, metadata = committed.get(tp, CommittedOffset(-1))
-            end = ends[tp]
             # Deleted records do not count as lag.
             first = max(offset, starts[tp][0]) if tp in starts else offset
-            lag = max(0, end - first) if offset >= 0 else -1
-            rows.append(Lag(tp.topic, tp.partition, offset, end, lag, metadata, readers.get(tp, "")))
-        return await self._with_seconds(rows, deadline) if seconds else rows
+            lag = max(0, records_ends[tp] - first) if offset >= 0 else -1
+            rows.append(Lag(tp.topic, tp.partition, offset, ends[tp], lag, metadata, readers.get(tp, "")))
+        return await self._with_seconds(rows, records_ends, deadline) if seconds else rows
 
-    async def _with_seconds(self, rows: list[Lag], deadline: float) -> list[Lag]:
+    async def _with_seconds(
+        self, rows: list[Lag], records_ends: Mapping[TopicPartition, int], deadline: float
+    ) -> list[Lag]:
         """Add how long the next record has waited. The partitions furthest behind are asked about first."""
         order = sorted((row for row in rows if row.lag > 0), key=lambda row: -row.lag)
-        wanted = {TopicPartition(row.topic, row.partition): row.end - row.lag for row in order}
+        lags = {TopicPartition(row.topic, row.partition): row.lag for row in order}
+        wanted = {tp: records_ends[tp] - lag for tp, lag in lags.items()}
         found, now = await timestamps(self._cluster, wanted, deadline), self._cluster.environment.wall_ms()
 
         def age(row: Lag) -> float | None:

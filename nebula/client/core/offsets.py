@@ -16,7 +16,7 @@ from nebula.client.core.start_offsets import resolve_starts
 from nebula.client.core.starts import Start
 from nebula.errors.client import ClientError, OffsetOutOfRange, TimedOut, from_kafka
 from nebula.model import InvalidBatch, Offset, TopicPartition
-from nebula.records.batch import read_header
+from nebula.records.batch import walk
 from nebula.wire.errors import UNKNOWN_TOPIC_OR_PARTITION
 
 if TYPE_CHECKING:
@@ -38,12 +38,15 @@ async def list_offsets(
     isolation: int = 0,
     found: dict[TopicPartition, OffsetAndTime] | None = None,
     await_topics: bool = True,
+    records_ends: dict[TopicPartition, Offset] | None = None,
 ) -> dict[TopicPartition, OffsetAndTime]:
     """For each partition, the first offset whose record is not older than a time in ms.
     `EARLIEST` and `LATEST` stand for the ends.
 
     Results are added to `found`, if given, so the caller has them even if other partitions fail.
     :param await_topics: whether to wait for an unknown topic, which may be about to be created.
+    :param records_ends: for `LATEST`, receives the end of each partition's last record, if the broker reports that.
+        Membership changes that took offsets may follow it.
     :raises ClientError: a partition does not exist or may not be read, or its leader is not found before the deadline.
     """
     known: dict[TopicPartition, OffsetAndTime] = {} if found is None else found
@@ -55,7 +58,7 @@ async def list_offsets(
                 by_leader.setdefault(cluster.metadata.leader(tp), []).append(tp)
         lost = by_leader.pop(-1, [])
         asks = [
-            _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known)
+            _ask(cluster, leader, {tp: wanted[tp] for tp in partitions}, deadline, isolation, known, records_ends)
             for leader, partitions in by_leader.items()
         ]
         for failed in await cluster.loop.gather(asks):
@@ -167,9 +170,15 @@ def fetch_body(
     }
 
 
-async def ends(cluster: Cluster, partitions: Iterable[TopicPartition], deadline: float) -> dict[TopicPartition, int]:
+async def ends(
+    cluster: Cluster,
+    partitions: Iterable[TopicPartition],
+    deadline: float,
+    records_ends: dict[TopicPartition, Offset] | None = None,
+) -> dict[TopicPartition, int]:
     """The ends of those partitions that still exist: a group may have offsets for topics that were deleted.
 
+    :param records_ends: see `list_offsets`.
     :raises ClientError: a partition exists, and its leader is not found before the deadline.
     """
     wanted, found = sorted(set(partitions)), dict[TopicPartition, OffsetAndTime]()
@@ -178,7 +187,8 @@ async def ends(cluster: Cluster, partitions: Iterable[TopicPartition], deadline:
             await cluster.retried("listing topics", lambda: cluster.refresh({p.topic for p in wanted}), deadline)
         there = {tp: LATEST for tp in wanted if tp.partition < cluster.metadata.partitions(tp.topic)}
         try:
-            await list_offsets(cluster, there, min(deadline, cluster.loop.now + EXISTENCE_CHECK_S), 0, found)
+            until = min(deadline, cluster.loop.now + EXISTENCE_CHECK_S)
+            await list_offsets(cluster, there, until, found=found, records_ends=records_ends)
             return {tp: found[tp][0] for tp in there}
         except ClientError as failed:  # one may have been deleted just now: then it is not asked about again
             if not failed.retriable or cluster.loop.now >= deadline:
@@ -192,6 +202,7 @@ async def _ask(
     deadline: float,
     isolation: int,
     found: dict[TopicPartition, OffsetAndTime],
+    records_ends: dict[TopicPartition, Offset] | None,
 ) -> ClientError | None:
     """Send one request. Returns an error that a retry may cure; raises any other."""
     body: bodies.ListOffsetsRequest = {
@@ -201,6 +212,7 @@ async def _ask(
             {"name": topic, "partitions": [{"partition_index": tp.partition, "timestamp": wanted[tp]} for tp in tps]}
             for topic, tps in by_topic(wanted)
         ],
+        "with_records_end": records_ends is not None,
     }
     try:
         response = (await cluster.node(leader).call(LIST_OFFSETS, body, cluster.timeout(deadline))).body
@@ -216,6 +228,8 @@ async def _ask(
             tp = TopicPartition(topic["name"], row["partition_index"])
             if not row["error_code"]:
                 found[tp] = row["offset"], row["timestamp"]
+                if records_ends is not None and row.get("records_end", -1) >= 0:
+                    records_ends[tp] = row["records_end"]
                 continue
             error = from_kafka(row["error_code"], f"listing the offsets of {tp}")
             if not error.retriable:
@@ -239,7 +253,7 @@ Further timestamps stay unknown."""
 async def timestamps(
     cluster: Cluster, wanted: Mapping[TopicPartition, int], deadline: float
 ) -> dict[TopicPartition, int]:
-    """The timestamp in ms of the first record at or after each offset.
+    """The timestamp in ms of the first record at or after each offset, or the current time if no record follows.
     Partitions whose response is missing or too large are omitted.
 
     The partitions that come first in `wanted` are fetched first.
@@ -260,11 +274,11 @@ async def timestamps(
                 ).body
             except ClientError:
                 break
-            times, size = _times(response, left)
-            if not times:
+            times, skipped, size = _times(response, left, cluster.environment.wall_ms())
+            if not times and not skipped:
                 break
             found.update((tp, when) for tp, when in times.items() if when >= 0)
-            left = {tp: offset for tp, offset in left.items() if tp not in times}
+            left = {tp: skipped.get(tp, offset) for tp, offset in left.items() if tp not in times}
             budget -= size
 
     await cluster.loop.gather([fetch_from(leader, left) for leader, left in by_leader.items()])
@@ -272,28 +286,37 @@ async def timestamps(
 
 
 def _times(
-    response: bodies.FetchResponse, wanted: Mapping[TopicPartition, int]
-) -> tuple[dict[TopicPartition, int], int]:
-    """The timestamps in a response (-1 for errors), and its size. Partitions that did not fit into it are omitted."""
-    times, size = {}, 0
+    response: bodies.FetchResponse, wanted: Mapping[TopicPartition, int], now_ms: int
+) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Offset], int]:
+    """The timestamps in a response (-1 for errors), the next offsets of the partitions whose batches had no record,
+    and the response's size. Partitions that did not fit into it are omitted."""
+    times, skipped, size = {}, {}, 0
     for topic in response["responses"]:
         for row in topic["partitions"]:
             tp, data = TopicPartition(topic["topic"], row["partition_index"]), fetched_records(row)
             size += len(data)
             if row["error_code"]:
                 times[tp] = -1
-            elif measure_whole_batches(data)[0]:
-                times[tp] = _first(data, wanted[tp], tp)
-    return times, size
+                continue
+            whole, end = measure_whole_batches(data)
+            if (first := _first_timestamp(data[:whole], wanted[tp], tp)) is not None:
+                times[tp] = first
+            elif whole and end >= row["high_watermark"]:
+                times[tp] = now_ms
+            elif end > wanted[tp]:
+                skipped[tp] = end
+    return times, skipped, size
 
 
-def _first(data: memoryview, offset: int, tp: TopicPartition) -> int:
-    header = read_header(data)
-    try:
-        records = read(data[: header.size], offset, tp)
-    except InvalidBatch:
-        return -1
-    return records[0].timestamp if records else header.max_timestamp  # a transaction's marker
+def _first_timestamp(data: memoryview, offset: int, tp: TopicPartition) -> int | None:
+    """The timestamp of the first record from `offset` on; -1 if its batch is corrupt, and None if there is none."""
+    for at, header in walk(data):
+        try:
+            if records := read(data[at : at + header.size], offset, tp):
+                return records[0].timestamp
+        except InvalidBatch:
+            return -1
+    return None
 
 
 # Committed batches as stored, for callers that read a range without decoding each record: tables and backups.

@@ -263,6 +263,7 @@ class ListOffsetsRequest(TypedDict, total=False):
     isolation_level: int  # v2+
     topics: list[ListOffsetsRequestTopics]
     timeout_ms: int  # v10+
+    with_records_end: bool  # v6+
 
 
 class ListOffsetsResponsePartitions(TypedDict, total=False):
@@ -271,6 +272,7 @@ class ListOffsetsResponsePartitions(TypedDict, total=False):
     timestamp: int  # v1+
     offset: int  # v1+
     leader_epoch: int  # v4+
+    records_end: int  # v6+
 
 
 class ListOffsetsResponseTopics(TypedDict, total=False):

@@ -160,6 +160,7 @@ request 2 ListOffsets 6 served 1-11
       current_leader_epoch int32 4+ = -1
       timestamp int64
   timeout_ms int32 10+
+  with_records_end bool 6+ tag 10000 6+
 response 2 ListOffsets 6
   throttle_time_ms int32 2+
   topics []
@@ -170,6 +171,7 @@ response 2 ListOffsets 6
       timestamp int64 1+ = -1
       offset int64 1+ = -1
       leader_epoch int32 4+ = -1
+      records_end int64 6+ tag 10000 6+ = -1
 request 10 FindCoordinator 3 served 0-6
   key string 0-3
   key_type int8 1+

@@ -69,6 +69,7 @@ class LogApi:
 
         With read_committed, the partition ends at the last stable offset.
         A partition asked for twice is refused, as by Kafka.
+        With Nebula's tag `with_records_end`, each row also has the offset up to which lag is counted.
         """
         waits, pace, committed = [], Pace(self.turns), body.get("isolation_level", 0) == READ_COMMITTED
         timeout_s = min(body.get("timeout_ms", 0), MAX_TIMEOUT_MS) / 1000
@@ -88,6 +89,8 @@ class LogApi:
                     "offset": -1,
                     "leader_epoch": -1,
                 }
+                if body.get("with_records_end"):
+                    row["records_end"] = -1
                 rows.append(row)
                 if counts[part["partition_index"]] > 1:
                     row["error_code"] = errors.INVALID_REQUEST
@@ -295,6 +298,8 @@ async def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsRespons
     log = replica.log
     if timestamp == LATEST:
         row["offset"], row["leader_epoch"] = _visible_end(replica, committed), replica.term
+        if "records_end" in row:
+            row["records_end"] = min(row["offset"], replica.records_end)
         return
     if timestamp in (EARLIEST, EARLIEST_LOCAL):
         start = replica.log_start if timestamp == EARLIEST else replica.local_start

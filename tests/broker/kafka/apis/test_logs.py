@@ -10,7 +10,7 @@ from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
 from nebula.wire import errors
-from tests.broker.kafka.api_case import ApiTestCase, values
+from tests.broker.kafka.api_case import N2, ApiTestCase, values
 from tests.support.simulator.threads import JobsAtOnce
 
 TIER = "quick"
@@ -188,3 +188,15 @@ class PendingDeletionTests(ApiTestCase):
         for timestamp, offset in {0: 2, 100: 2, 201: 3, 900: -1, MAX_TIMESTAMP: 3}.items():
             response = self.ask("ListOffsets", topics=[{"name": "t", "partitions": [{"timestamp": timestamp}]}])
             self.assertEqual(values(self.assert_ok(response), "offset"), [offset], timestamp)
+
+
+class RecordsEndTests(LogTestCase):
+    def test_it_excludes_membership_changes_that_took_offsets(self):
+        """If this failed, `group_lag` would disagree with the metrics, or other clients would get Nebula's tag."""
+        members = self.replica().members
+        members.change(set(members.voters), {N2})
+        self.node.run()
+        topics = [{"name": "t", "partitions": [{"partition_index": 0, "timestamp": LATEST}]}]
+        for is_wanted, expected in ((True, 3), (False, -1)):
+            (row,) = self.ask("ListOffsets", topics=topics, with_records_end=is_wanted)["topics"][0]["partitions"]
+            self.assertEqual((row["offset"], row.get("records_end", -1)), (4, expected))
