@@ -2,7 +2,7 @@
 
 A client learns the addresses of the nodes from the first that it reaches, and then connects to those. So a description
 of the kinds `tcp`, `tls` and `ssl` is a template: its options apply to every node. A `unix` description and an
-endpoint object lead only to the first node.
+endpoint object lead only to the first node. Both `tls` and `ssl` verify each node's certificate and name.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ DESCRIPTION = re.compile(r"\s*(tcp|tls|ssl|unix):(?!\d+\s*(,|$))")
 """The beginning of a description. "tcp:7001" is the port of a host with the name "tcp"."""
 ARGUMENT = re.compile(r"((?:[^\\:]|\\.)*):", re.DOTALL)
 """One argument of a description, with its colon. A backslash escapes the next character."""
+SSL_AS_TLS = {"caCertsDir": "trustRoots", "certKey": "certificate", "privateKey": "privateKey"}
+"""The TLS options of the kind `ssl`, and their names in the kind `tls`."""
 SEED_HOST = "twisted-endpoint"
 """The host of the addresses that stand for endpoints, in the core and in error messages. Their ports count from 1."""
 
@@ -96,8 +98,7 @@ class BrokerEndpoints:
             endpoint = HostnameEndpoint(self._reactor, address.host, address.port, timeout=timeout_s)
         else:
             kind, *options = self._template
-            description = ":".join([kind, quoteStringArgument(address.host), str(address.port), *options])
-            endpoint = clientFromString(self._reactor, description)
+            endpoint = clientFromString(self._reactor, _describe(kind, address, options))
         # Without the reactor, the wrapper would use the global one.
         return endpoint if self._tls is None else wrapClientTLS(self._tls(address.host), endpoint, self._reactor)
 
@@ -108,6 +109,16 @@ class BrokerEndpoints:
         if is_encrypted:
             raise InvalidArgument("the endpoint has TLS, but the connections to the other nodes have none: pass tls=")
         raise InvalidArgument("the client requires TLS, but its endpoint has none: wrap it with wrapClientTLS")
+
+
+def _describe(kind: str, address: Address, options: list[str]) -> str:
+    """The description of one node. Twisted's `ssl` verifies no name without `hostname`, so it becomes `tls`."""
+    named = dict(each.partition("=")[::2] for each in options)
+    if kind == "ssl" and "hostname" not in named:
+        tcp = _describe("tcp", address, [f"{name}={text}" for name, text in named.items() if name not in SSL_AS_TLS])
+        options = [f"{SSL_AS_TLS[name]}={text}" for name, text in named.items() if name in SSL_AS_TLS]
+        kind, options = "tls", [*options, f"endpoint={quoteStringArgument(tcp)}"]
+    return ":".join([kind, quoteStringArgument(address.host), str(address.port), *options])
 
 
 def _take_address(arguments: list[str]) -> Address:

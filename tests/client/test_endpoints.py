@@ -2,6 +2,7 @@
 
 from unittest.mock import Mock
 
+from twisted.internet import endpoints as twisted_endpoints
 from twisted.internet.defer import Deferred
 from twisted.internet.endpoints import TCP4ClientEndpoint
 from twisted.internet.interfaces import ISSLTransport, IStreamClientEndpoint
@@ -71,6 +72,18 @@ class EndpointTests(SynchronousTestCase):
         host.endpoints.connect(Address("::2", 7002), None, 1)
         parse.assert_called_with(self.reactor, "tls:\\:\\:2:7002:trustRoots=/ca")
         self.assertTrue(host.secure)
+
+    def test_ssl_verifies_the_name_of_each_node(self):
+        """If this failed, a password would be sent to a server whose certificate or name was not verified."""
+        for options, node, name in (
+            ("", "two", "two"),
+            ("", "::2", "::2"),
+            (":timeout=3", "127.0.0.2", "127.0.0.2"),
+            (":hostname=all", "two", "all"),
+        ):
+            self.patch(twisted_endpoints, "optionsForClientTLS", verifying := Mock(wraps=optionsForClientTLS))
+            Client(self.reactor, f"ssl:one:7001{options}")._host.endpoints.connect(Address(node, 7002), None, 1)
+            verifying.assert_called_with(name, trustRoot=None, clientCertificate=None)
 
     def test_an_endpoint_leads_to_the_cluster(self):
         """If this failed, a client could not begin with an endpoint, or would send every node's requests there."""

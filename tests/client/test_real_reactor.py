@@ -139,6 +139,7 @@ class DeferredTests(DeferredCase):
         host, port = server.address
         for described in (
             Client(reactor, f"tls:{host}:{port}:trustRoots={os.path.dirname(pem.name)}"),
+            Client(reactor, f"ssl:{host}:{port}:caCertsDir={os.path.dirname(pem.name)}"),
             Client(reactor, wrapClientTLS(trusting(host), TCP4ClientEndpoint(reactor, host, port)), tls=trusting),
         ):
             self.addCleanup(described.close)
@@ -152,3 +153,7 @@ class DeferredTests(DeferredCase):
             wrong = Client(reactor, *where.address, tls=tls, first_contact=2.0)
             self.addCleanup(wrong.close)
             await self.assertFailure(wrong.topics(), expected)
+        for options in ("", f":caCertsDir={os.path.dirname(pem.name)}:hostname=other.example"):
+            wrong = Client(reactor, f"ssl:{host}:{port}{options}", first_contact=2.0)
+            self.addCleanup(wrong.close)
+            await self.assertFailure(wrong.topics(), CertificateRefused)
