@@ -402,7 +402,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
     @call
     async def close(self, timeout: float | None = None) -> None:
         """Stop workers, leave groups, wait for unacknowledged records, and close all connections.
-        A closed client cannot be used again.
+        A closed client cannot be used again, and calls that still wait fail with `ClientClosed`.
 
         Records that are not acknowledged in time fail with `ClientClosed`. Consumers close as with their own `close`:
         the record or batch that was received last is committed only with `commit_on_close`.

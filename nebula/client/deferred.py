@@ -302,7 +302,7 @@ class ReactorHost(ClientHost):
         self.update_clock()
         promise = begin()
         deferred: Deferred[T] = Deferred(lambda _deferred: self.schedule(promise.abandon, unwanted))
-        promise.then(lambda settled: _fire(deferred, settled))
+        self.loop.add_call(promise, lambda settled: _fire(deferred, settled))
         self.soon()
         return deferred
 
@@ -442,6 +442,7 @@ class ReactorHost(ClientHost):
         self._remove_trigger("during")
         self._triggers = {}
         self._stopped = True
+        self.loop.stop()
         if self._preparing is not None:
             self._preparing.cancel()  # a service has closed the client, so the core's timers no longer run
         if self._due is not None:

@@ -163,7 +163,7 @@ class IOThread:
         raise GaveUp(f"no response within {timeout:g} s")
 
     def stop(self) -> None:
-        """End the thread once all submitted calls have run."""
+        """End the thread once all submitted calls have run. Callers that still wait then get `ClientClosed`."""
         if not self._stopping:
             self._stopping = True
             if self._started:
@@ -198,7 +198,7 @@ class IOThread:
         """
         promise = self.loop.promised(begin)
         started.append(promise)
-        promise.then(lambda _settled: self._wakeups.append(wake))
+        self.loop.add_call(promise, lambda _settled: self._wakeups.append(wake))
 
     def _run(self) -> None:
         self._ident = threading.get_ident()
@@ -206,8 +206,8 @@ class IOThread:
             while not self._stopping or self._calls:
                 self._turn()
             self._ended = True
-            if self._calls:  # submitted before `_ended` was set
-                self._turn()
+            self._calls.append((self.loop.stop, ()))  # after the calls that were submitted before `_ended` was set
+            self._turn()
         finally:
             self._ended, self._ident = True, None
             self.selector.close()

@@ -52,6 +52,9 @@ class Loop:
         self._ready: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
         self._timers: list[tuple[float, int, LoopTimer]] = []
         self._serial = 0
+        self._calls: dict[Promise[Any], None] = {}
+        """The unsettled promises for which the program waits, oldest first."""
+        self._is_stopped = False
 
     def soon(self, call: Callable[..., object], *args: Any) -> None:
         """Run `call` in this iteration, after everything already queued."""
@@ -75,6 +78,20 @@ class Loop:
             rejected: Promise[T] = Promise(self)
             rejected.reject(failed)
             return rejected
+
+    def add_call(self, promise: Promise[T], on_settled: Callable[[Promise[T]], object]) -> None:
+        """Register a promise for which the program waits, so that `on_settled` is called also if the loop stops."""
+
+        def settled(_promise: Promise[T]) -> None:
+            self._calls.pop(promise, None)
+            on_settled(promise)
+
+        self._calls[promise] = None
+        promise.then(settled)
+
+    def stop(self) -> None:
+        """Note that the host runs no more timers. Each iteration then ends by failing the calls that still wait."""
+        self._is_stopped = True
 
     def sleep(self, seconds: float) -> Promise[None]:
         """Resolved after `seconds`."""
@@ -122,6 +139,11 @@ class Loop:
                 call(*args)
             except Exception as bug:  # the calls queued after it must still run
                 self.on_error(bug)
+        if self._is_stopped and self._calls:  # last, so that a call with a more specific result keeps it
+            waiting, self._calls = self._calls, {}
+            for promise in waiting:
+                promise.reject(ClientClosed())
+            self.run(now)
 
     def next_time(self) -> float | None:
         """When the next iteration is due; None if none is scheduled."""
