@@ -28,7 +28,7 @@ from typing import NamedTuple
 from many_partitions import PATIENCE_S, cpu_s
 
 from nebula.client import NebulaClient
-from nebula.client.core.offsets import LATEST
+from nebula.client.core.consuming.offsets import LATEST
 from nebula.records.record import build_batch
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster

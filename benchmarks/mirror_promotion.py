@@ -21,7 +21,7 @@ from mirror import cluster_pair
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import NebulaClient
-from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
 

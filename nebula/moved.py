@@ -35,6 +35,34 @@ MOVED = {
     ),
 }
 """The source of each former module, by its name below `nebula`."""
+CORE_FOLDERS = {
+    "administration": "acls admin bulk_requests groups open_transactions",
+    "connections": "apis cluster connection network",
+    "consuming": "consumer offsets positions start_offsets starts",
+    "jobs": "backlog dead_letters progress resending",
+    "membership": "commits coordinated_group group",
+    "producing": "batches schedules sender transactions",
+    "records": "building committed_batches",
+}
+"""The modules that 0.6.0 had directly in `nebula.client.core`, by their folder."""
+RENAMED = {
+    **{
+        f"client.core.{name}": f"client.core.{folder}.{name}"
+        for folder, names in CORE_FOLDERS.items()
+        for name in names.split()
+    },
+    "client.core.feed": "client.core.jobs.source",
+    "client.core.job_retries": "client.core.jobs.queue.retry_topic",
+    "client.core.job_scheduler": "client.core.jobs.queue.scheduler",
+    "client.core.queue_dead_letters": "client.core.shares.dead_letter_topic",
+    "client.core.share_group": "client.core.shares.member",
+    "client.core.share_sessions": "client.core.shares.session",
+}
+"""The present name of each module that has moved as a whole. Both names give the same object."""
+MOVED |= {
+    former: f"import sys, nebula.{present} as module; sys.modules[__name__] = module"
+    for former, present in RENAMED.items()
+}
 
 
 class MovedModules:

@@ -6,7 +6,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.addresses import address_hint, bare_host, is_loopback, plain_if_address, text_of
 from nebula.broker.settings import load_settings, parse_peers
-from nebula.client.core.network import Address, addresses_of
+from nebula.client.core.connections.network import Address, addresses_of
 from nebula.errors.client import InvalidArgument, InvalidRequest
 from nebula.model import StartRefused
 from tests.cli.running import nebula

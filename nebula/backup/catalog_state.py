@@ -18,7 +18,7 @@ from nebula.backup.cluster_access import (
 )
 from nebula.backup.state_reader import StateReader
 from nebula.client import GroupRow, Node
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.client.reports import UnknownReport, require_report
 from nebula.errors.client import (
     ClientError,

@@ -10,7 +10,7 @@ from nebula.backup.checking import join_faults
 from nebula.backup.cluster_access import ClusterAccess, side_by_side
 from nebula.backup.making import TIERED, made_at, readable_catalogs
 from nebula.backup.places import Place
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
 from nebula.cluster.equality import config_differences
 from nebula.errors.client import AuthorizationDisabled, ClientError, NoSuchTopic, NotAuthorised

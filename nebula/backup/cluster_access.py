@@ -14,8 +14,10 @@ from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
-from nebula.client.core.admin import BROKER, GROUP, TOPIC, Config, config_edits, parse_configs
-from nebula.client.core.apis import (
+from nebula.client.core.administration.admin import BROKER, GROUP, TOPIC, Config, config_edits, parse_configs
+from nebula.client.core.administration.bulk_requests import MessageRow, send_rows
+from nebula.client.core.administration.groups import GROUP_TOPICS
+from nebula.client.core.connections.apis import (
     ALTER_CONFIGS,
     ALTER_SHARE_OFFSETS,
     CREATE_PARTITIONS,
@@ -24,13 +26,11 @@ from nebula.client.core.apis import (
     PRODUCE,
     ApiKey,
 )
-from nebula.client.core.bulk_requests import MessageRow, send_rows
-from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_offset_rows
-from nebula.client.core.committed_batches import committed_between, header_at
-from nebula.client.core.groups import GROUP_TOPICS
+from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
+from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.loop import Loop
-from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST, Fetched, fetch_batches, list_offsets
-from nebula.client.core.positions import measure_whole_batches
+from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_offset_rows
+from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.client.reports import UnknownReport, require_report
 from nebula.cluster.equality import records_between
 from nebula.cluster.groups.records import RESET_WRITERS, OffsetWriter

@@ -10,7 +10,7 @@ from nebula.backup.catalog import Catalog, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import Place
-from nebula.client.core.admin import Config
+from nebula.client.core.administration.admin import Config
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective_config
 from nebula.cluster.equality import compare_records, readable_records

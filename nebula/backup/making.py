@@ -44,10 +44,10 @@ from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in, subtract_spans
 from nebula.backup.transaction_cut import MAX_CUTS, after_committed, topics_with_commits
-from nebula.client.core.admin import Config
-from nebula.client.core.committed_batches import committed_between, header_at
-from nebula.client.core.positions import measure_whole_batches
-from nebula.client.core.starts import start_of
+from nebula.client.core.administration.admin import Config
+from nebula.client.core.consuming.positions import measure_whole_batches
+from nebula.client.core.consuming.starts import start_of
+from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
 from nebula.cluster.equality import inherited_differences, without_closing_configs

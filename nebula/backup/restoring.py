@@ -35,7 +35,7 @@ from nebula.backup.tier_references import (
     never_uploaded,
     unkept_records,
 )
-from nebula.client.core.committed_batches import batch_for_restore
+from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
 from nebula.cluster.equality import (

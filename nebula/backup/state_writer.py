@@ -18,8 +18,8 @@ from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOff
 from nebula.backup.cluster_defaults import defaults_to_set
 from nebula.backup.state_reader import StateReader
 from nebula.client import Node
-from nebula.client.core.acls import Acl
-from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.administration.acls import Acl
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors.client import ClientError, GroupNotEmpty, NotAuthorised
 from nebula.model import TopicPartition
 from nebula.wire.errors import SECURITY_DISABLED

@@ -18,8 +18,8 @@ from nebula.broker.disk.offline import (
     classified_records,
     find_partitions,
 )
-from nebula.client.core.acls import KINDS, OPERATIONS, Acl
-from nebula.client.core.groups import GROUP_TOPICS
+from nebula.client.core.administration.acls import KINDS, OPERATIONS, Acl
+from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.cluster.access.acls import Pattern, Rule
 from nebula.cluster.groups import records as group_records
 from nebula.cluster.shares import records as share_records

@@ -16,7 +16,7 @@ from nebula.backup.chunk_files import ChunkName
 from nebula.backup.making import MOMENT, choose_catalog, made_at
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.tier_references import TierListing, clusters_in
-from nebula.client.core.committed_batches import committed_between
+from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.configs import RESTORING, is_tiered
 from nebula.cluster.equality import without_closing_configs
 from nebula.model import DecodeError

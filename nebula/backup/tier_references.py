@@ -21,7 +21,7 @@ from nebula.backup.catalog import ID_DIGITS, Catalog, CatalogTopic
 from nebula.backup.cluster_access import side_by_side
 from nebula.backup.places import BackupBucket, Place, store_errors
 from nebula.buckets import ObjectMissing, StoredObject
-from nebula.client.core.committed_batches import committed_between
+from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import effective_config
 from nebula.model import DecodeError, Offset

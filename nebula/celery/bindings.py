@@ -12,7 +12,7 @@ from typing import NamedTuple
 from nebula.celery.options import log
 from nebula.celery.topics import NamespaceTopics, end_offset, live_keys
 from nebula.client import NebulaClient
-from nebula.client.core.offsets import LATEST, list_offsets
+from nebula.client.core.consuming.offsets import LATEST, list_offsets
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 

@@ -18,7 +18,7 @@ from nebula.celery.options import Rank
 from nebula.celery.task_queues import Settlement
 from nebula.celery.topics import end_offset
 from nebula.client import Consume, Message, NebulaClient
-from nebula.client.core.backlog import WorkItem
+from nebula.client.core.jobs.backlog import WorkItem
 from nebula.errors.client import CancelledByCaller, ClientClosed, OffsetOutOfRange
 
 MAX_BUFFERED = 500

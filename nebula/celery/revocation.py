@@ -16,9 +16,9 @@ from kombu.utils import json
 from nebula.celery.options import log
 from nebula.celery.task_queues import schedule_topics
 from nebula.client import Message, NebulaClient
-from nebula.client.core.building import read
-from nebula.client.core.offsets import fetch_batches
-from nebula.client.core.positions import measure_whole_batches
+from nebula.client.core.consuming.offsets import fetch_batches
+from nebula.client.core.consuming.positions import measure_whole_batches
+from nebula.client.core.records.building import read
 from nebula.errors.client import NoSuchTopic, NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.schedules import AT, MAX_ID_BYTES, target_of

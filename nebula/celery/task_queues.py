@@ -12,10 +12,10 @@ from weakref import WeakKeyDictionary
 from nebula.celery.options import Rank
 from nebula.celery.topics import known_offsets, live_keys
 from nebula.client import Consume, NebulaClient
-from nebula.client.core.backlog import WorkItem
-from nebula.client.core.feed import FeedOptions
-from nebula.client.core.job_feed import JobConsumer, QueueFeed
-from nebula.client.core.job_scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
+from nebula.client.core.jobs.backlog import WorkItem
+from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
+from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
+from nebula.client.core.jobs.source import FeedOptions
 from nebula.client.host import ClientHost
 from nebula.errors.client import ClientClosed, InvalidGroup
 from nebula.records.schedules import schedule_topic

@@ -32,10 +32,10 @@ from nebula.celery.namespace import (
 from nebula.celery.options import log, warn_ignored
 from nebula.celery.private_queues import PrivateQueue, PrivateReader
 from nebula.celery.task_queues import PrefetchSlots, Settlement, TaskReader, purge, queue_length
-from nebula.client.core.backlog import WorkItem
-from nebula.client.core.dead_letters import is_outage
-from nebula.client.core.job_scheduler import PROBE_S
-from nebula.client.core.share_sessions import MAX_RECORDS_AT_ONCE
+from nebula.client.core.jobs.backlog import WorkItem
+from nebula.client.core.jobs.dead_letters import is_outage
+from nebula.client.core.jobs.queue.scheduler import PROBE_S
+from nebula.client.core.shares.session import MAX_RECORDS_AT_ONCE
 from nebula.errors.client import ClientClosed, ClientError, ConnectError, InvalidArgument, TimedOut
 
 MAX_DELIVERY_S = 0.005

@@ -13,7 +13,7 @@ from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
-from nebula.client.core.acls import KINDS, OPERATIONS, THE_CLUSTER, Acl, AclFilter
+from nebula.client.core.administration.acls import KINDS, OPERATIONS, THE_CLUSTER, Acl, AclFilter
 from nebula.model import TOPIC_NAME
 from nebula.records.schedules import target_of
 from nebula.text_files import UnclearText, decode_text

@@ -25,7 +25,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.cli.cluster import connect, together
 from nebula.cli.report_paths import ReportPath
 from nebula.cli.reports import fetch_report, fetch_report_rows
-from nebula.client.core.admin import TOPIC
+from nebula.client.core.administration.admin import TOPIC
 from nebula.errors import ClientError, UnsupportedByBroker
 
 REDACTED = "(redacted)"

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     import ssl
 
     from nebula.client import NebulaClient
+    from nebula.client.core.administration.groups import GroupRow
     from nebula.client.core.client import Node
-    from nebula.client.core.groups import GroupRow
     from nebula.errors import ClientError
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -275,7 +275,7 @@ def login() -> dict[str, str]:
 def list_groups(client: NebulaClient) -> tuple[list[GroupRow], str | None]:
     """Return the groups, and the reason why some may be missing; None if every coordinator has responded."""
     from nebula.backup.cluster_access import ClusterAccess, is_transient
-    from nebula.client.core.groups import GROUP_TOPICS
+    from nebula.client.core.administration.groups import GROUP_TOPICS
     from nebula.errors import ClientError
 
     try:

@@ -89,7 +89,7 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, in
 
     :raises click.ClickException: a node refuses them.
     """
-    from nebula.client.core.cluster import PERMANENT
+    from nebula.client.core.connections.cluster import PERMANENT
     from nebula.errors import CertificateRefused, NoNodeAvailable
 
     trust = trusted() if ca else None

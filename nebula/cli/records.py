@@ -383,7 +383,7 @@ def _print(
 
 def parse_start(text: str, option: str = "--from") -> Any:
     """A place in a topic, as the client takes it. :raises click.UsageError: neither an offset, a word nor a time."""
-    from nebula.client.core.starts import TEXT_FORMS, start_of
+    from nebula.client.core.consuming.starts import TEXT_FORMS, start_of
     from nebula.errors.client import InvalidArgument
 
     try:

@@ -16,7 +16,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.cli.record_lines import typed
 from nebula.cli.records import parse_header
-from nebula.client.core.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
+from nebula.client.core.producing.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
 from nebula.cluster.configs import PROMOTION, UNFINISHED
 from nebula.errors import ClientError, InvalidArgument, NotAuthorised
 from nebula.errors.words import format_count

@@ -222,7 +222,7 @@ def grace(period: str | None, yes: bool, brokers: Any) -> None:
     `nebula backup restore` can bring them back. The period is the cluster's config nebula.tier.grace.ms.
     """
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.client.core.starts import duration_ms
+    from nebula.client.core.consuming.starts import duration_ms
     from nebula.cluster.config_edits import GRACE_PERIOD
 
     new_ms = 0 if period in (None, "0") else duration_ms(period or "")

@@ -441,7 +441,7 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
     of these partitions. Other partitions of the topic are not affected. Exits with status 1 if a group
     could not be reset.
     """
-    from nebula.client.core.groups import GROUP_TOPICS
+    from nebula.client.core.administration.groups import GROUP_TOPICS
 
     with connect(brokers) as client:
         topic, partition = parse_partition(client, name)

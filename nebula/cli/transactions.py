@@ -12,7 +12,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 
 if TYPE_CHECKING:
-    from nebula.client.core.open_transactions import OpenTransaction
+    from nebula.client.core.administration.open_transactions import OpenTransaction
 
 AT = "nebula.cli.transactions:"
 COMMANDS = {

@@ -3,8 +3,7 @@
 `NebulaClient` blocks and has a thread of its own. `Client` in `nebula.client.aio` is for asyncio; it uses the same
 thread. `Client` in `nebula.client.deferred` returns Deferreds and runs on any Twisted reactor. All work with Nebula and
 with Apache Kafka. `base` has their methods, once for all three, and `base_records` those of `consume`.
-`worker` runs handlers, `handler` makes one call, and `letter_hook` shows dead letters to a subclass. Every type that
-they return is exported here. `nebula.errors` has their exceptions.
+`workers` runs handlers. Every type that the clients return is exported here. `nebula.errors` has their exceptions.
 """
 
 from importlib import import_module
@@ -13,15 +12,15 @@ from typing import TYPE_CHECKING
 from nebula import moved
 from nebula.client.base import Block
 from nebula.client.blocking import NebulaClient, Records
-from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.admin import Config, Moving, PartitionInfo, Quorum, Quota, TopicInfo, User
-from nebula.client.core.batches import Published
-from nebula.client.core.building import Message
+from nebula.client.core.administration.acls import Acl, AclFilter
+from nebula.client.core.administration.admin import Config, Moving, PartitionInfo, Quorum, Quota, TopicInfo, User
+from nebula.client.core.administration.groups import GroupInfo, GroupRow, Lag, MemberInfo
+from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.client.core.client import Consume, Node
-from nebula.client.core.dead_letters import Resent, Retry
-from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
-from nebula.client.core.open_transactions import OpenTransaction
-from nebula.client.core.schedules import PendingSchedule, TopicSchedules
+from nebula.client.core.jobs.dead_letters import Resent, Retry
+from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.schedules import PendingSchedule, TopicSchedules
+from nebula.client.core.records.building import Message
 from nebula.client.core.settings import Settings
 from nebula.client.serialization.serializers import Serializer
 from nebula.model import TopicPartition

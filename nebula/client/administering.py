@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.checked_calls import call, checked
-from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.admin import (
+from nebula.client.core.administration.acls import Acl, AclFilter
+from nebula.client.core.administration.admin import (
     Config,
     Moving,
     Quorum,
@@ -22,11 +22,11 @@ from nebula.client.core.admin import (
     reassign,
     unregister,
 )
-from nebula.client.core.dead_letters import Resent
-from nebula.client.core.groups import GroupInfo, GroupRow, Lag, MemberInfo
-from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
-from nebula.client.core.resending import Resend
-from nebula.client.core.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
+from nebula.client.core.administration.groups import GroupInfo, GroupRow, Lag, MemberInfo
+from nebula.client.core.administration.open_transactions import OpenTransaction, abort_transaction, open_transactions
+from nebula.client.core.jobs.dead_letters import Resent
+from nebula.client.core.jobs.resending import Resend
+from nebula.client.core.producing.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.model import TopicPartition
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
     from nebula.client.core.arguments import PartitionName
     from nebula.client.core.client import Core, Node
-    from nebula.client.core.starts import Where
+    from nebula.client.core.consuming.starts import Where
 
 T = TypeVar("T")
 OffsetOrEnd = int

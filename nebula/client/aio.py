@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
 from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, implemented_by, without_traceback
-from nebula.client.core.batches import Published
+from nebula.client.core.producing.batches import Published
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -21,9 +21,9 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     import ssl
 
-    from nebula.client.core.consumer import Consumer
+    from nebula.client.core.connections.network import Brokers
+    from nebula.client.core.consuming.consumer import Consumer
     from nebula.client.core.loop import Promise
-    from nebula.client.core.network import Brokers
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")

@@ -18,18 +18,25 @@ from nebula.client.administering import Administration
 from nebula.client.base_records import BaseRecords, end_normally
 from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
-from nebula.client.core.batches import Published
-from nebula.client.core.building import Message, RecordValue
-from nebula.client.core.consumer import Consumer
-from nebula.client.core.dead_letters import PAUSE_S
-from nebula.client.core.group import GroupConsumer
-from nebula.client.core.schedules import Interval, RuleOptions, When, Zone, schedule_record, topic_for_schedules
-from nebula.client.core.transactions import ABORT_S
+from nebula.client.core.consuming.consumer import Consumer
+from nebula.client.core.jobs.dead_letters import PAUSE_S
+from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.schedules import (
+    Interval,
+    RuleOptions,
+    When,
+    Zone,
+    schedule_record,
+    topic_for_schedules,
+)
+from nebula.client.core.producing.transactions import ABORT_S
+from nebula.client.core.records.building import Message, RecordValue
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
-from nebula.client.letter_hook import PASSING, take_letter
 from nebula.client.options import reading, required, rules
-from nebula.client.worker import WorkerMethods
+from nebula.client.workers.letter_hook import PASSING, take_letter
+from nebula.client.workers.pool import WorkerMethods
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -42,9 +49,9 @@ from nebula.tables import need
 if TYPE_CHECKING:
     import pyarrow
 
-    from nebula.client.core.batches import Time
     from nebula.client.core.client import Core
-    from nebula.client.core.starts import Where
+    from nebula.client.core.consuming.starts import Where
+    from nebula.client.core.producing.batches import Time
     from nebula.client.options import ConsumeArguments
     from nebula.client.table_reading import TableBatches
     from nebula.client.tracing import ClientTracer

@@ -11,10 +11,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
 from nebula.client.checked_calls import call, checked, checked_call
-from nebula.client.core.building import Message
-from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
-from nebula.client.core.group import GroupConsumer
-from nebula.client.core.share_group import ShareGroupConsumer
+from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
+from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.records.building import Message
+from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
 from nebula.errors.client import (
@@ -29,7 +29,7 @@ from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
     from nebula.client.core.arguments import PartitionName
-    from nebula.client.core.starts import Where
+    from nebula.client.core.consuming.starts import Where
     from nebula.client.tracing import ClientTracer
 
 

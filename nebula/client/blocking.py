@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
 from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, without_traceback
-from nebula.client.core.batches import Published
-from nebula.client.core.group import GroupConsumer
+from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.producing.batches import Published
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -20,9 +20,9 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     import ssl
 
-    from nebula.client.core.building import Message
-    from nebula.client.core.consumer import Consumer
-    from nebula.client.core.network import Brokers
+    from nebula.client.core.connections.network import Brokers
+    from nebula.client.core.consuming.consumer import Consumer
+    from nebula.client.core.records.building import Message
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")

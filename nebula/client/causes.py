@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import errno
 
-from nebula.client.core.network import Address
+from nebula.client.core.connections.network import Address
 from nebula.errors.client import (
     CertificateRefused,
     ClientError,

@@ -22,7 +22,7 @@ from types import FrameType, FunctionType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, suggest_argument
-from nebula.client.core.starts import Start, start_of
+from nebula.client.core.consuming.starts import Start, start_of
 from nebula.client.core.values import (
     LONG,
     check_flag,

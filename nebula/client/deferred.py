@@ -44,11 +44,11 @@ from nebula.client.checked_calls import (
     not_a_coroutine,
     without_traceback,
 )
-from nebula.client.core.batches import Published
 from nebula.client.core.client import Core
-from nebula.client.core.consumer import DEFAULT_MAX_RECORDS, Consumer
+from nebula.client.core.connections.network import Address, Receiver
+from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer
 from nebula.client.core.loop import Loop, Promise
-from nebula.client.core.network import Address, Receiver
+from nebula.client.core.producing.batches import Published
 from nebula.client.core.settings import Settings
 from nebula.client.core.values import check_integer, invalid_argument
 from nebula.client.endpoints import BrokerEndpoints
@@ -69,8 +69,8 @@ from nebula.errors.words import format_count
 from nebula.model import Buffer
 
 if TYPE_CHECKING:
-    from nebula.client.core.building import Message
-    from nebula.client.core.network import Brokers
+    from nebula.client.core.connections.network import Brokers
+    from nebula.client.core.records.building import Message
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")

@@ -16,7 +16,7 @@ from twisted.internet.endpoints import HostnameEndpoint, clientFromString, quote
 from twisted.internet.error import TimeoutError
 from twisted.internet.interfaces import IOpenSSLClientConnectionCreator, IStreamClientEndpoint
 
-from nebula.client.core.network import Address
+from nebula.client.core.connections.network import Address
 from nebula.errors.client import InvalidArgument
 
 TLSCreator = Callable[[str], IOpenSSLClientConnectionCreator]

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from typing import Any
 
-from nebula.client.core.batches import Published
 from nebula.client.core.loop import Loop
+from nebula.client.core.producing.batches import Published
 from nebula.errors.client import ClientError
 
 _FUTURE_FIELDS = frozenset(vars(Future()))

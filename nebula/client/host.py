@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from nebula.client.core.batches import Target
 from nebula.client.core.client import Core
-from nebula.client.core.consumer import Consumer
+from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.loop import Promise
+from nebula.client.core.producing.batches import Target
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientError
 

@@ -20,8 +20,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.causes import cause
+from nebula.client.core.connections.network import Address, Receiver
 from nebula.client.core.loop import Loop, Promise
-from nebula.client.core.network import Address, Receiver
 from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,

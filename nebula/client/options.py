@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from nebula.client.checked_calls import CHECKS, made
 from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.client import Consume, GroupProtocol
-from nebula.client.core.dead_letters import Rules
-from nebula.client.core.group import RebalanceListener
-from nebula.client.core.network import Address, Brokers, addresses_of
+from nebula.client.core.connections.network import Address, Brokers, addresses_of
+from nebula.client.core.consuming.starts import Where
+from nebula.client.core.jobs.dead_letters import Rules
+from nebula.client.core.membership.group import RebalanceListener
 from nebula.client.core.settings import (
     Acks,
     AtLeastOne,
@@ -23,7 +24,6 @@ from nebula.client.core.settings import (
     Span,
     Tracing,
 )
-from nebula.client.core.starts import Where
 from nebula.client.core.values import (
     check_integer,
     invalid_argument,

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.checked_calls import at_once
 from nebula.client.core.client import Core
+from nebula.client.core.connections.network import Address
 from nebula.client.core.loop import Promise
-from nebula.client.core.network import Address
 from nebula.client.core.settings import Settings
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.client.host import ClientHost, FutureTarget

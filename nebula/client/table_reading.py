@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from nebula.client.checked_calls import at_once
-from nebula.client.core.building import AbortedBatches
-from nebula.client.core.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
-from nebula.client.core.starts import Start, starts_by_partition
+from nebula.client.core.consuming.offsets import COMMITTED, Fetched, fetch_batches, offsets_at
+from nebula.client.core.consuming.starts import Start, starts_by_partition
+from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import ClientError, CorruptRecords, InvalidArgument, NotAuthorised, OffsetOutOfRange
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition

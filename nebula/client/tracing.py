@@ -19,8 +19,8 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Link, Span, SpanKind, StatusCode
 
 from nebula import __version__
-from nebula.client.core.building import Message, headers_of, size_of
-from nebula.client.core.cluster import Cluster
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.records.building import Message, headers_of, size_of
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.records.record import HeaderPair

@@ -25,8 +25,8 @@ from nebula.backup.places import BackupBucket
 from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
 from nebula.client import GroupRow, Node
-from nebula.client.core.admin import TOPIC, Config
-from nebula.client.core.offsets import COMMITTED, Fetched
+from nebula.client.core.administration.admin import TOPIC, Config
+from nebula.client.core.consuming.offsets import COMMITTED, Fetched
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import DEFINITIONS, RESTORING
 from nebula.errors.client import NoSuchTopic, OffsetOutOfRange, OutOfOrderSequence, RecordRefused

@@ -24,9 +24,9 @@ from nebula.backup.making import BackupWriter, catalogs, choose_catalog, thin_ou
 from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
 from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
-from nebula.client.core.admin import TopicCalls
-from nebula.client.core.offsets import Fetched
+from nebula.client.core.administration.acls import Acl
+from nebula.client.core.administration.admin import TopicCalls
+from nebula.client.core.consuming.offsets import Fetched
 from nebula.errors.client import OutOfOrderSequence, UnsupportedByBroker
 from nebula.model import DecodeError, TopicPartition
 from nebula.testing import Broker

@@ -13,7 +13,7 @@ from nebula.backup.schedule_reconciliation import hold_mirror, reconcile
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.state_writer import StateWriter
 from nebula.client import GroupRow, Node
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.shares.spans import StoredSpan

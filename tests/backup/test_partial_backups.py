@@ -21,7 +21,7 @@ from nebula.backup.making import choose_catalog, thin_out
 from nebula.backup.places import BackupDirectory
 from nebula.backup.restoring import WHILE_FILLED
 from nebula.broker.coordinators.consumer_groups import Coordinators
-from nebula.client.core.committed_batches import batch_for_restore
+from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.errors.client import InvalidReplication, InvalidRequest, TimedOut
 from nebula.levels import FOURTH

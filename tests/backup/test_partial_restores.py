@@ -11,7 +11,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.making import choose_catalog
 from nebula.backup.places import BackupDirectory
 from nebula.client import NebulaClient
-from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import ClientError
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually

@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress
 from nebula.backup.rescue import Rescue, Translation
 from nebula.backup.survivor import Survivor
-from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.model import TopicPartition
 from nebula.testing import Broker

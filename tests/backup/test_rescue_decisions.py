@@ -13,7 +13,7 @@ from nebula.backup.rescue import WHILE_PUBLISHED, Rescue
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.survivor import Survivor
 from nebula.broker.upkeep.cleaner import Cleaner
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.groups.records import Committed, offset_key, offset_value

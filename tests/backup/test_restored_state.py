@@ -10,8 +10,8 @@ from tempfile import mkdtemp
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
-from nebula.client.core.commits import CommittedOffset
+from nebula.client.core.administration.acls import Acl
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually

@@ -11,7 +11,7 @@ from nebula.backup.making import TIERED
 from nebula.backup.restore_notes import restore_notes
 from nebula.backup.restoring import WHILE_FILLED, Restorer, TopicToRestore
 from nebula.client import Node
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
 from nebula.cluster.configs import FENCED, RESTORING
 from nebula.errors.client import (

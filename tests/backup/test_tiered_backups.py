@@ -9,7 +9,7 @@ import tracemalloc
 from typing import Any
 
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.records.tier_objects import ObjectName, partition_prefix
 from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster, eventually

@@ -12,8 +12,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.celery import bindings, messages, namespace, options, revocation, topics, transport
 from nebula.client import Message
-from nebula.client.core.backlog import Backlog, WorkItem
-from nebula.client.core.job_feed import JobConsumer, QueueFeed
+from nebula.client.core.jobs.backlog import Backlog, WorkItem
+from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
 from nebula.errors.client import InvalidGroup, OffsetOutOfRange
 from nebula.records.schedules import schedule_topic
 from nebula.testing.storm.awaited import finished

@@ -14,7 +14,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import cluster, contexts
-from nebula.client.core.network import Address
+from nebula.client.core.connections.network import Address
 from nebula.errors import AuthenticationFailed, NoNodeAvailable
 from tests.cli.running import Ran, nebula
 from tests.client.server import Server, certificate

@@ -20,7 +20,7 @@ from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
 from nebula.cli import cluster
 from nebula.cli.main import root
-from nebula.client.core.admin import TopicCalls
+from nebula.client.core.administration.admin import TopicCalls
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors import TimedOut
 from nebula.testing import Broker

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import GroupInfo, GroupRow, Lag, MemberInfo, OpenTransaction, PendingSchedule, TopicPartition
-from nebula.client.core.groups import GROUP_TOPICS
+from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.errors.client import GroupNotEmpty, NoSuchTopic, NotAuthorised, TimedOut
 from nebula.records.schedules import schedule_topic

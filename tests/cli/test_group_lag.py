@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import groups, health, topics
 from nebula.cli.cluster import list_groups
 from nebula.cli.groups import ASKED, sums
-from nebula.client.core.groups import GroupCalls
+from nebula.client.core.administration.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.testing import Broker
 from tests.support.tiers import in_tier

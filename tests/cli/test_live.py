@@ -11,7 +11,7 @@ from twisted.internet.threads import deferToThread
 from nebula.cli import groups, names
 from nebula.cli.main import root
 from nebula.client import NebulaClient
-from nebula.client.core.admin import TopicCalls
+from nebula.client.core.administration.admin import TopicCalls
 from nebula.errors import TimedOut
 from nebula.ports import Ports
 from nebula.testing.wireclient import WireClient

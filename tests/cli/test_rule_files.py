@@ -11,7 +11,7 @@ import click
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.acl import rules_in
-from nebula.client.core.acls import Acl, AclCalls
+from nebula.client.core.administration.acls import Acl, AclCalls
 from nebula.errors.permissions import command
 from tests.cli.fake_cluster import ADDRESS
 from tests.cli.running import nebula

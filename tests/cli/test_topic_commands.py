@@ -3,7 +3,7 @@
 import json
 
 from nebula.client import GroupRow, Moving, Resent, TopicPartition
-from nebula.client.core.groups import GROUP_TOPICS
+from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.errors.client import GroupNotEmpty, InvalidPartitions, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.cli.fake_cluster import FakeClusterCase, configs, in_turn, partition, schedules

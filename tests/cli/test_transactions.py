@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import transactions
 from nebula.cli.explain import _held_up
 from nebula.client import NebulaClient, aio, deferred
-from nebula.client.core.open_transactions import OpenTransaction
+from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.errors.client import NodeSilent, ProducerFenced
 from nebula.model import TopicPartition
 from tests.cli.live import Live

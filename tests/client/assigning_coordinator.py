@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from nebula import wire
-from nebula.client.core.apis import BY_TOPIC_ID, FETCH
+from nebula.client.core.connections.apis import BY_TOPIC_ID, FETCH
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.assigned import ConsumedTopic, MembershipResult
 from nebula.cluster.groups.assigned.commits import committing_member, may_commit

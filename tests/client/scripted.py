@@ -10,7 +10,7 @@ from twisted.internet.defer import ensureDeferred, execute
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.client.deferred import Client, ReactorHost
 from nebula.client.endpoints import BrokerEndpoints
 from nebula.records.record import build_batch, read_records

@@ -2,7 +2,7 @@
 
 from twisted.internet.defer import Deferred
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from tests.client.scripted import ScriptedCase, config_response, one_row
 from tests.client.sharing_leaders import SharingLeaders
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from nebula import wire
-from nebula.client.core.network import Address
+from nebula.client.core.connections.network import Address
 from nebula.model import NebulaError
 from nebula.wire.frames import FrameReader
 from tests.client.world import World

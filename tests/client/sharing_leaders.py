@@ -7,7 +7,7 @@ from typing import Any
 
 from nebula import wire
 from nebula.broker.kafka.apis.share_rows import parse_acknowledgements
-from nebula.client.core.share_sessions import ALONE
+from nebula.client.core.shares.session import ALONE
 from nebula.cluster.shares import SharePartition, ShareRefused, ShareSettings
 from nebula.cluster.shares.acknowledgements import MAX_DELAY_MS
 from nebula.wire import errors

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import (
+from nebula.client.core.connections.apis import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
     DELETE_GROUPS,
@@ -16,7 +16,7 @@ from nebula.client.core.apis import (
     FIND_COORDINATOR,
     LIST_GROUPS,
 )
-from nebula.client.core.offsets import ends
+from nebula.client.core.consuming.offsets import ends
 from nebula.errors.client import InvalidGroup, NoSuchTopic, TopicExists, UnsupportedByBroker
 from nebula.model import TopicPartition
 from nebula.wire import errors

@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 from nebula import errors as raised
 from nebula.client import Acl, AclFilter
-from nebula.client.core import admin, apis
-from nebula.client.core.acls import ACLS_PER_REQUEST
+from nebula.client.core.administration import admin
+from nebula.client.core.administration.acls import ACLS_PER_REQUEST
+from nebula.client.core.connections import apis
 from nebula.client.reports import UnknownReport, require_report
 from nebula.model import TopicPartition
 from nebula.wire import errors

@@ -5,9 +5,9 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core import offsets
-from nebula.client.core.apis import FETCH
-from nebula.client.core.offsets import timestamps
+from nebula.client.core.connections.apis import FETCH
+from nebula.client.core.consuming import offsets
+from nebula.client.core.consuming.offsets import timestamps
 from nebula.model import TopicPartition
 from nebula.records.batch import stamp
 from nebula.records.control import TransactionEnd, end_batch, voters_batch, without_voters

@@ -18,11 +18,11 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import client
 from nebula.client import NebulaClient, Records, Settings, aio, deferred
 from nebula.client.checked_calls import CHECKS, check_of
-from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.batches import outgoing, outgoing_rows
-from nebula.client.core.building import Message
+from nebula.client.core.administration.acls import Acl, AclFilter
+from nebula.client.core.consuming.starts import start_of
 from nebula.client.core.field_texts import field_texts
-from nebula.client.core.starts import start_of
+from nebula.client.core.producing.batches import outgoing, outgoing_rows
+from nebula.client.core.records.building import Message
 from nebula.client.core.values import (
     check_flag,
     check_integer,

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message
-from nebula.client.core.backlog import Backlog, WorkItem
-from nebula.client.core.commits import CommittedOffset
-from nebula.client.core.progress import MAX_BITS, MAX_GAPS, HandledOffsets, metadata_of, unfinished_of
+from nebula.client.core.jobs.backlog import Backlog, WorkItem
+from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, HandledOffsets, metadata_of, unfinished_of
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.records.committed_retries import CommittedRetry, count_retries, decode_retries, encode_retries
 
 TIER = "quick"

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.apis import CREATE_TOPICS
-from nebula.client.core.bulk_requests import send_rows
+from nebula.client.core.administration.bulk_requests import send_rows
+from nebula.client.core.connections.apis import CREATE_TOPICS
 from nebula.errors import ClientError, InvalidConfig, NoSuchTopic
 from nebula.wire import errors
 

@@ -19,8 +19,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 import nebula
 from nebula.client import NebulaClient, aio
-from nebula.client.core.building import Message, encoded
-from nebula.client.core.network import Address, addresses_of
+from nebula.client.core.connections.network import Address, addresses_of
+from nebula.client.core.records.building import Message, encoded
 from nebula.client.deferred import Client
 from nebula.errors.client import ConnectionRefused, DeliveryTimeout, InvalidArgument, InvalidRecord, InvalidRequest
 

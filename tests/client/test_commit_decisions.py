@@ -5,9 +5,9 @@ from types import SimpleNamespace
 from crc32c import crc32c
 
 from nebula import errors as raised
-from nebula.client.core import apis
-from nebula.client.core.group import REST_S
-from nebula.client.core.offsets import LATEST, list_offsets
+from nebula.client.core.connections import apis
+from nebula.client.core.consuming.offsets import LATEST, list_offsets
+from nebula.client.core.membership.group import REST_S
 from nebula.client.core.settings import CODECS
 from nebula.model import TopicPartition
 from nebula.records.batch import CRC_FROM

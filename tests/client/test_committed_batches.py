@@ -2,8 +2,8 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.building import read
-from nebula.client.core.committed_batches import batch_for_restore, committed_between, header_at
+from nebula.client.core.records.building import read
+from nebula.client.core.records.committed_batches import batch_for_restore, committed_between, header_at
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, crc_ok, read_header
 from nebula.records.record import build_batch

@@ -2,8 +2,8 @@
 
 from scramp import ScramMechanism
 
-from nebula.client.core import apis
-from nebula.client.core.offsets import LATEST, list_offsets
+from nebula.client.core.connections import apis
+from nebula.client.core.consuming.offsets import LATEST, list_offsets
 from nebula.errors import AuthenticationFailed
 from nebula.levels import LEVEL_FEATURE, NEWEST
 from nebula.model import TopicPartition

@@ -10,9 +10,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.client.causes import cause
-from nebula.client.core.apis import HIGHEST, METADATA
-from nebula.client.core.connection import Connection
-from nebula.client.core.network import Address
+from nebula.client.core.connections.apis import HIGHEST, METADATA
+from nebula.client.core.connections.connection import Connection
+from nebula.client.core.connections.network import Address
 from nebula.errors.client import PlainTextExpected
 from tests.client.world import FakeLink, World
 from tests.support.apis import Api

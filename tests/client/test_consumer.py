@@ -7,9 +7,9 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import FETCH
 from nebula.client.core.client import Consume
-from nebula.client.core.consumer import Consumer, one_by_one
+from nebula.client.core.connections.apis import FETCH
+from nebula.client.core.consuming.consumer import Consumer, one_by_one
 from nebula.errors.client import CorruptRecords, NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch

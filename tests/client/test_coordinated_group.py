@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.coordinated_group import OLD_BROKER, CoordinatedGroupConsumer
+from nebula.client.core.membership.coordinated_group import OLD_BROKER, CoordinatedGroupConsumer
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from zope.interface import alsoProvides, implementer
 
 from nebula.client import endpoints
-from nebula.client.core.network import Address
+from nebula.client.core.connections.network import Address
 from nebula.client.deferred import Client
 from nebula.errors import ConnectTimeout, InvalidArgument
 from tests.client.test_deferred import Memory

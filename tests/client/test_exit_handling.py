@@ -7,10 +7,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Settings, session
 from nebula.client.checked_calls import at_once
-from nebula.client.core import apis
 from nebula.client.core.client import Consume
-from nebula.client.core.feed import FeedOptions
-from nebula.client.core.network import Address
+from nebula.client.core.connections import apis
+from nebula.client.core.connections.network import Address
+from nebula.client.core.jobs.source import FeedOptions
 from nebula.client.iothread import GaveUp
 from nebula.errors import DeliveryUnknown, MadeBeforeFork, NotAuthorised, TransactionMisuse
 from nebula.wire import errors

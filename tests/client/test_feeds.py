@@ -9,9 +9,9 @@ from collections import Counter
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.commits import CommittedOffset
-from nebula.client.core.feed import FeedOptions
-from nebula.client.core.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
+from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
+from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import OffsetOutOfRange
 from nebula.records.record import build_batch
 from nebula.wire import errors

@@ -9,9 +9,9 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
-from nebula.client.core.consumer import one_by_one
-from nebula.client.core.group import GroupConsumer
+from nebula.client.core.consuming.consumer import one_by_one
+from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
+from nebula.client.core.membership.group import GroupConsumer
 from nebula.errors import NotAuthorised, OffsetOutOfRange
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL

@@ -2,9 +2,9 @@
 
 from nebula import errors as raised
 from nebula.assignors.protocol import encode_assignment
-from nebula.client.core import apis
-from nebula.client.core.coordinated_group import LEAVES
-from nebula.client.core.groups import GROUP_TOPICS
+from nebula.client.core.administration.groups import GROUP_TOPICS
+from nebula.client.core.connections import apis
+from nebula.client.core.membership.coordinated_group import LEAVES
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, config_response, one_partition, one_row
 

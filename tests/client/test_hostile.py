@@ -18,7 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula import wire
 from nebula.client import NebulaClient
-from nebula.client.core.apis import PRODUCE
+from nebula.client.core.connections.apis import PRODUCE
 from nebula.client.deferred import Client
 from nebula.errors import ClientClosed, ClientError, DeliveryUnknown, TimedOut
 from nebula.wire.client import MAX_FRAME

@@ -8,9 +8,9 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import CREATE_TOPICS, PRODUCE
 from nebula.client.core.client import Consume
-from nebula.client.core.cluster import PULSE
+from nebula.client.core.connections.apis import CREATE_TOPICS, PRODUCE
+from nebula.client.core.connections.cluster import PULSE
 from nebula.records.record import build_batch
 from tests.client.test_group import member, settled, take, world_of
 from tests.client.world import FakeLink, World

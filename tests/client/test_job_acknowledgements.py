@@ -3,10 +3,10 @@
 from threading import Event
 
 from nebula.client import Consume, Retry
-from nebula.client.core import apis
-from nebula.client.core.feed import FeedOptions
-from nebula.client.core.job_scheduler import JobSlots
-from nebula.client.core.share_sessions import ACCEPT, ALONE, REJECT, RELEASE, RENEW
+from nebula.client.core.connections import apis
+from nebula.client.core.jobs.queue.scheduler import JobSlots
+from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.shares.session import ACCEPT, ALONE, REJECT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, CorruptRecords, NotAuthorised
 from nebula.wire import errors
 from tests.client.scripted import DISCONNECT, ScriptedCase, produced

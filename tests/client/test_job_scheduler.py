@@ -4,8 +4,16 @@ from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.job_scheduler import DRAIN_S, PATIENCE_S, PROBE_S, TURN_S, JobScheduler, JobSession, JobSlots
-from nebula.client.core.share_sessions import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS
+from nebula.client.core.jobs.queue.scheduler import (
+    DRAIN_S,
+    PATIENCE_S,
+    PROBE_S,
+    TURN_S,
+    JobScheduler,
+    JobSession,
+    JobSlots,
+)
+from nebula.client.core.shares.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS
 from tests.client.world import World
 
 TIER = "quick"

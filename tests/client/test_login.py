@@ -9,7 +9,7 @@ from scramp.core import ScramServer
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core import connection
+from nebula.client.core.connections import connection
 from nebula.wire import errors
 from tests.client.world import Body, FakeLink, World
 from tests.support.apis import Api

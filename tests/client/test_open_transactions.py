@@ -1,7 +1,8 @@
 """When a transaction counts as hanging, and when an operator's abort is reported as done."""
 
-from nebula.client.core import apis, open_transactions
-from nebula.client.core.open_transactions import COORDINATORS, HANGING, OpenTransaction
+from nebula.client.core.administration import open_transactions
+from nebula.client.core.administration.open_transactions import COORDINATORS, HANGING, OpenTransaction
+from nebula.client.core.connections import apis
 from nebula.errors import InvalidArgument, NotAuthorised, TimedOut
 from nebula.model import TopicPartition
 from nebula.wire import errors

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.consumer import Consumer
+from nebula.client.core.consuming.consumer import Consumer
 from nebula.model import TopicPartition
 from tests.client.coordinator import Coordinator
 from tests.client.test_consumer import consumer, drain, filled

@@ -8,8 +8,8 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import INIT_PRODUCER_ID, METADATA, PRODUCE
 from nebula.client.core.client import Consume
+from nebula.client.core.connections.apis import INIT_PRODUCER_ID, METADATA, PRODUCE
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.wire import errors

@@ -8,7 +8,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import CREATE_TOPICS, FETCH, INIT_PRODUCER_ID, OFFSET_FETCH, PRODUCE
+from nebula.client.core.connections.apis import CREATE_TOPICS, FETCH, INIT_PRODUCER_ID, OFFSET_FETCH, PRODUCE
 from nebula.errors.client import NotAuthorised
 from nebula.records.record import read_records
 from nebula.wire import errors

@@ -1,10 +1,10 @@
 """What a publish or a transaction reports for each response: stored, certainly not stored, or unknown."""
 
 from nebula import errors as raised
-from nebula.client.core import apis
-from nebula.client.core.building import FAST_FROM, build
-from nebula.client.core.connection import Connection
-from nebula.client.core.sender import DUPLICATE_SEQUENCE
+from nebula.client.core.connections import apis
+from nebula.client.core.connections.connection import Connection
+from nebula.client.core.producing.sender import DUPLICATE_SEQUENCE
+from nebula.client.core.records.building import FAST_FROM, build
 from nebula.records.batch import read_header
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator

@@ -1,9 +1,9 @@
 """The dead letter topic that the client sets up before the broker can give up a job."""
 
-from nebula.client.core import apis
-from nebula.client.core.admin import SET_FOR_GROUP
-from nebula.client.core.queue_dead_letters import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
-from nebula.client.core.share_sessions import REJECT
+from nebula.client.core.administration.admin import SET_FOR_GROUP
+from nebula.client.core.connections import apis
+from nebula.client.core.shares.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
+from nebula.client.core.shares.session import REJECT
 from nebula.records.letters import LETTER_BYTES
 from nebula.wire import errors
 from tests.client.scripted import USUAL, config_response, one_row

@@ -4,7 +4,7 @@ from contextlib import nullcontext
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.positions import ReadPosition, measure_whole_batches
+from nebula.client.core.consuming.positions import ReadPosition, measure_whole_batches
 from nebula.errors import OffsetOutOfRange
 from nebula.model import TopicPartition
 from tests.client.test_committed_batches import COMMIT, batch

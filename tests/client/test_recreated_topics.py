@@ -6,8 +6,8 @@ from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.apis import DELETE_TOPICS
-from nebula.client.core.connection import Connection
+from nebula.client.core.connections.apis import DELETE_TOPICS
+from nebula.client.core.connections.connection import Connection
 from nebula.errors import ClientError, NoSuchTopic, OffsetOutOfRange
 from nebula.testing import Broker
 

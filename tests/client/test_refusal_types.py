@@ -1,6 +1,6 @@
 """Refusals that share a Kafka error code are told apart by fields, whatever their wording."""
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.errors import ClientError
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, one_row

@@ -7,15 +7,15 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from tests.support import ROOT
 from tests.support.tiers import in_tier
 
 TIER = "quick"
 
 PROGRAM = """
-from nebula.client.core import apis
-from nebula.client.core.cluster import Cluster
+from nebula.client.core.connections import apis
+from nebula.client.core.connections.cluster import Cluster
 from nebula.wire import bodies
 
 async def ask(cluster: Cluster) -> None:

@@ -1,7 +1,7 @@
 """Which dead letters a resend trusts, and how far it commits, on simulated time."""
 
-from nebula.client.core import apis
-from nebula.client.core.acls import PATTERNS, Acl, acl_fields
+from nebula.client.core.administration.acls import PATTERNS, Acl, acl_fields
+from nebula.client.core.connections import apis
 from nebula.errors import InvalidArgument, NoSuchTopic, NotAuthorised, NotLeader, RecordRefused, ServerError
 from nebula.records.letters import BROKER_PREFIX, CLIENT_PREFIX, MAX_CLOCK_SKEW_MS
 from nebula.records.schedules import schedule_topic

@@ -7,7 +7,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Acl, Resent
-from nebula.client.core.resending import Resend
+from nebula.client.core.jobs.resending import Resend
 from nebula.errors import ClientError, InvalidArgument, NoSuchTopic, NotAuthorised, ProducerFenced, TimedOut
 from nebula.records.letters import TopicRule, WriterAccess, access_of_writers
 from nebula.testing import Broker

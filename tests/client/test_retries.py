@@ -10,10 +10,10 @@ from twisted.logger import LogLevel, capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
-from nebula.client.core import apis
-from nebula.client.core.dead_letters import Rules
-from nebula.client.core.job_retries import RetryTopic
-from nebula.client.core.share_sessions import ACCEPT, RELEASE
+from nebula.client.core.connections import apis
+from nebula.client.core.jobs.dead_letters import Rules
+from nebula.client.core.jobs.queue.retry_topic import RetryTopic
+from nebula.client.core.shares.session import ACCEPT, RELEASE
 from nebula.errors import InvalidArgument, InvalidGroup, NotAuthorised
 from nebula.records.retries import RetryState, job_headers, retry_id, retry_topic
 from nebula.wire import errors

@@ -29,7 +29,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 from typing_extensions import TypeAliasType
 
-from nebula.client.core.building import encoded
+from nebula.client.core.records.building import encoded
 from nebula.client.serialization.instances import check_target
 from tests.client.test_serialization import Codec, Status, record_of
 from tests.support.tiers import in_tier

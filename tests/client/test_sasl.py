@@ -5,7 +5,7 @@ from base64 import b64encode
 from twisted.internet.task import Clock
 
 from nebula.client import Settings
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.client.deferred import ReactorHost
 from nebula.client.endpoints import BrokerEndpoints
 from nebula.client.iothread import IOThread

@@ -5,8 +5,8 @@ from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
 from nebula import errors as raised
-from nebula.client.core import apis
-from nebula.client.core.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_times
+from nebula.client.core.connections import apis
+from nebula.client.core.producing.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_times
 from nebula.levels import LEVEL_FEATURE, SCHEDULES
 from nebula.records.recurrence_rules import RecurrenceRule
 from nebula.records.schedules import (

@@ -1,6 +1,6 @@
 """When a batch keeps its producer ID and sequence number, and when it gets new ones."""
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.errors import DeliveryTimeout, DeliveryUnknown, NotAuthorised
 from nebula.records.batch import read_header
 from nebula.wire import errors

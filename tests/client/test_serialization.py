@@ -20,7 +20,7 @@ from google.protobuf import message_factory
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message, NebulaClient, Serializer
-from nebula.client.core.building import encoded
+from nebula.client.core.records.building import encoded
 from nebula.client.serialization.instances import instance_of
 from nebula.client.serialization.serializers import decode
 from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord

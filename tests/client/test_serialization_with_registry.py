@@ -36,7 +36,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 from typing_extensions import TypeAliasType, TypedDict
 
 from nebula.client import Message, aio, deferred
-from nebula.client.core.building import encoded
+from nebula.client.core.records.building import encoded
 from nebula.errors import InvalidArgument, InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.testing import Broker
 from tests.client.memory_registry import client_with_registry

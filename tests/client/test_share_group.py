@@ -7,11 +7,11 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.building import Message
 from nebula.client.core.client import Consume
-from nebula.client.core.consumer import one_by_one
-from nebula.client.core.dead_letters import Rules
-from nebula.client.core.share_group import ShareGroupConsumer
+from nebula.client.core.consuming.consumer import one_by_one
+from nebula.client.core.jobs.dead_letters import Rules
+from nebula.client.core.records.building import Message
+from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.errors.client import CommitFailed, InvalidArgument, NotLeader, UnsupportedByBroker
 from nebula.records.record import build_batch
 from tests.client import sharing_leaders

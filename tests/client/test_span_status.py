@@ -7,7 +7,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.client.tracing import ClientTracer
 from nebula.errors import CommitFailed, InvalidRecord, NotAuthorised
 from nebula.wire import errors

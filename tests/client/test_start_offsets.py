@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.checked_calls import at_once
-from nebula.client.core import apis
-from nebula.client.core.start_offsets import LATEST, resolve_starts
+from nebula.client.core.connections import apis
+from nebula.client.core.consuming.start_offsets import LATEST, resolve_starts
 from nebula.model import TopicPartition
 from tests.client.scripted import ScriptedCase, one_partition
 from tests.client.test_committed_batches import ABORT, COMMIT, batch

@@ -2,7 +2,7 @@
 
 import json
 
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.errors import (
     CorruptRecords,
     InvalidArgument,

@@ -13,7 +13,9 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.client import NebulaClient, aio, deferred
-from nebula.client.core.apis import (
+from nebula.client.core.administration.open_transactions import OpenTransaction, abort_transaction, open_transactions
+from nebula.client.core.client import Core
+from nebula.client.core.connections.apis import (
     ADD_PARTITIONS_TO_TXN,
     DESCRIBE_PRODUCERS,
     DESCRIBE_TRANSACTIONS,
@@ -24,10 +26,8 @@ from nebula.client.core.apis import (
     TXN_OFFSET_COMMIT,
     WRITE_TXN_MARKERS,
 )
-from nebula.client.core.building import Message
-from nebula.client.core.client import Core
-from nebula.client.core.group import GroupConsumer
-from nebula.client.core.open_transactions import OpenTransaction, abort_transaction, open_transactions
+from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.records.building import Message
 from nebula.cluster.transactions.transitions import LAST_EPOCH, Transaction
 from nebula.errors.client import (
     ClientError,

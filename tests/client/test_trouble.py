@@ -9,7 +9,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.client.core.apis import PRODUCE
+from nebula.client.core.connections.apis import PRODUCE
 from tests.client.world import FakeLink, World
 from tests.support.tiers import in_tier
 

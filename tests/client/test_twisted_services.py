@@ -4,8 +4,8 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred, ensureDeferred, fail, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core import apis
 from nebula.client.core.client import TRANSACTION_GRACE_S
+from nebula.client.core.connections import apis
 from nebula.client.services import ClientMultiService, WorkerService
 from nebula.errors import ClientClosed, ClientError, DeliveryUnknown, InvalidArgument
 from tests.client.scripted import ScriptedCase

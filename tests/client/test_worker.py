@@ -24,7 +24,7 @@ from twisted.trial.unittest import SynchronousTestCase, TestCase
 
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.checked_calls import at_once
-from nebula.client.core.building import counted_deliveries
+from nebula.client.core.records.building import counted_deliveries
 from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TransactionMisuse
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got, program

@@ -8,7 +8,7 @@ from twisted.internet.defer import CancelledError, Deferred, execute, fail, succ
 from twisted.python.failure import Failure
 
 from nebula.client import Retry
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.client.session import STOPPED_S
 from nebula.errors import (
     ConnectionRefused,

@@ -12,8 +12,8 @@ from typing import Any
 
 from nebula import wire
 from nebula.client.core.client import Core
+from nebula.client.core.connections.network import Address, Receiver
 from nebula.client.core.loop import Loop, Promise
-from nebula.client.core.network import Address, Receiver
 from nebula.client.core.settings import Settings
 from nebula.errors.client import ClientError, ConnectionLost, ConnectionRefused
 from nebula.records.batch import read_header

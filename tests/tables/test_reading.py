@@ -24,7 +24,7 @@ import pyarrow
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient, aio, table_reading
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.errors import InvalidArgument, NoSuchTopic, RecordSchemaMismatch, TablesMissing
 from nebula.errors.extras import install_hint
 from nebula.testing import Broker

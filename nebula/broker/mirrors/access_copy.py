@@ -12,8 +12,8 @@ from nebula.broker.kafka.auth.authentication import FIRST
 from nebula.broker.kafka.auth.stored_credentials import parse_credential
 from nebula.broker.mirrors.comparison import some
 from nebula.broker.mirrors.sources import SourceClient
-from nebula.client.core.acls import AclFilter, acl_fields
-from nebula.client.core.admin import describe_quotas
+from nebula.client.core.administration.acls import AclFilter, acl_fields
+from nebula.client.core.administration.admin import describe_quotas
 from nebula.cluster.access.quotas import AlterQuotas, plain_entity
 from nebula.cluster.access.users import DropCredential, SetCredential
 from nebula.cluster.commands import Command

@@ -9,7 +9,7 @@ from nebula.broker.mirrors.sources import SourceClient
 from nebula.broker.mirrors.tail_comparison import TailComparison, is_compacted, last_committed_batch, read_committed
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.replicas.replica import Replica
-from nebula.client.core.offsets import EARLIEST, LATEST
+from nebula.client.core.consuming.offsets import EARLIEST, LATEST
 from nebula.cluster.configs import effective_config
 from nebula.cluster.topics import Topic
 from nebula.model import Offset

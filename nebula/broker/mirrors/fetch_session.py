@@ -7,9 +7,9 @@ from itertools import groupby
 from typing import Any, NamedTuple
 
 from nebula.broker.mirrors.sources import SourceClient
-from nebula.client.core.apis import FETCH, HIGHEST
-from nebula.client.core.connection import Connection
-from nebula.client.core.offsets import COMMITTED
+from nebula.client.core.connections.apis import FETCH, HIGHEST
+from nebula.client.core.connections.connection import Connection
+from nebula.client.core.consuming.offsets import COMMITTED
 from nebula.errors.client import ClientError, ConnectionLost, TimedOut, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire import bodies, errors

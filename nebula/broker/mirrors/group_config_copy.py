@@ -12,7 +12,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.access_copy import copy_key, mark_copies
 from nebula.broker.mirrors.comparison import Comparison, some
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
-from nebula.client.core.admin import BROKER
+from nebula.client.core.administration.admin import BROKER
 from nebula.cluster.commands import Command, EditConfigs
 from nebula.cluster.config_edits import apply_edits
 from nebula.cluster.configs import BadConfig

@@ -25,8 +25,13 @@ from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_e
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, committed_offsets, fetch_offset_rows
-from nebula.client.core.groups import GroupRow
+from nebula.client.core.administration.groups import GroupRow
+from nebula.client.core.membership.commits import (
+    CommittedOffset,
+    NonMemberCoordinator,
+    committed_offsets,
+    fetch_offset_rows,
+)
 from nebula.cluster.equality import copied_offset
 from nebula.cluster.groups.records import RESET_WRITERS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC

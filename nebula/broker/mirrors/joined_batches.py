@@ -10,7 +10,7 @@ import struct
 
 from crc32c import crc32c
 
-from nebula.client.core.committed_batches import NOBODY
+from nebula.client.core.records.committed_batches import NOBODY
 from nebula.model import InvalidBatch, Term
 from nebula.native import follow
 from nebula.records.batch import (

@@ -12,8 +12,8 @@ from nebula.broker.mirrors.sources import SourceClient, describe_error
 from nebula.broker.mirrors.tail_comparison import is_compacted
 from nebula.broker.mirrors.types import LocalLog, MirroredPartitionStatus
 from nebula.broker.process.clock import DatedClock
-from nebula.client.core.cluster import KnownTopic
-from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST
+from nebula.client.core.connections.cluster import KnownTopic
+from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
 from nebula.model import NebulaError, Offset, TopicPartition

@@ -14,7 +14,7 @@ from nebula.broker.mirrors.tail_comparison import is_compacted, read_committed
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.replica import Replica
-from nebula.client.core.offsets import COMMITTED, EARLIEST, LATEST
+from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST
 from nebula.cluster.equality import LogSide, RecordDifference, RecordEquality, readable_records
 from nebula.cluster.topics import Topic
 from nebula.errors.client import OffsetOutOfRange

@@ -13,10 +13,17 @@ from typing import Any
 from nebula.broker.mirrors.joined_batches import joined
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
-from nebula.client.core.apis import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, ApiKey, RequestT, ResponseT, by_topic
-from nebula.client.core.building import AbortedBatches
-from nebula.client.core.committed_batches import without_producer
-from nebula.client.core.offsets import EARLIEST, LATEST, fetch_batches
+from nebula.client.core.connections.apis import (
+    LIST_OFFSETS,
+    OFFSET_FOR_LEADER_EPOCH,
+    ApiKey,
+    RequestT,
+    ResponseT,
+    by_topic,
+)
+from nebula.client.core.consuming.offsets import EARLIEST, LATEST, fetch_batches
+from nebula.client.core.records.building import AbortedBatches
+from nebula.client.core.records.committed_batches import without_producer
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, Offset, Position, TopicPartition
 from nebula.records.batch import HEADER_SIZE, MAGIC_AT, Header, crc_ok, read_header

@@ -28,11 +28,11 @@ from nebula.broker.process.clock import pause
 from nebula.broker.settings import NAME
 from nebula.broker.trust.certificate_files import PassphraseRequired, read_file
 from nebula.broker.trust.watched_files import WatchedFiles
-from nebula.client.core.apis import DESCRIBE_GROUPS, METADATA, ApiKey
-from nebula.client.core.cluster import error_without_remedy
-from nebula.client.core.connection import OPEN
-from nebula.client.core.network import Address, parse_brokers
-from nebula.client.core.offsets import OffsetAndTime, list_offsets
+from nebula.client.core.connections.apis import DESCRIBE_GROUPS, METADATA, ApiKey
+from nebula.client.core.connections.cluster import error_without_remedy
+from nebula.client.core.connections.connection import OPEN
+from nebula.client.core.connections.network import Address, parse_brokers
+from nebula.client.core.consuming.offsets import OffsetAndTime, list_offsets
 from nebula.client.core.settings import Settings
 from nebula.client.deferred import ReactorHost
 from nebula.client.endpoints import BrokerEndpoints, TLSCreator

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from nebula.broker.mirrors.source_logs import READ_BYTES, Diverged
 from nebula.broker.replicas.replica import Replica
-from nebula.client.core.committed_batches import committed_between
+from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.configs import effective_config
 from nebula.cluster.equality import readable_records
 from nebula.cluster.topics import Topic

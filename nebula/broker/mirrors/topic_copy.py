@@ -19,8 +19,8 @@ from nebula.broker.mirrors.comparison import Comparison, some
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
 from nebula.broker.process.clock import DatedClock
-from nebula.client.core.admin import Config
-from nebula.client.core.cluster import KnownTopic
+from nebula.client.core.administration.admin import Config
+from nebula.client.core.connections.cluster import KnownTopic
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
 from nebula.cluster.configs import FENCED, FENCED_BY, INT64_MAX, BadConfig, effective_config, find_definition, is_tiered

@@ -12,7 +12,7 @@ from nebula.backup.cluster_access import CLUSTER_SOURCE, TOPIC_SOURCE, ClusterAc
 from nebula.backup.state_reader import StateReader
 from nebula.cli.apply.declaration import Declaration
 from nebula.client import Acl
-from nebula.client.core.admin import TOPIC
+from nebula.client.core.administration.admin import TOPIC
 from nebula.cluster.access.quotas import Entity
 from nebula.cluster.config_edits import topic_defaults
 from nebula.errors import NotAuthorised, UnsupportedByBroker

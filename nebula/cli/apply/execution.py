@@ -12,7 +12,7 @@ from nebula.cli import replica_moves
 from nebula.cli.apply.declaration import Mistake
 from nebula.cli.apply.plan import ClusterChange, Step
 from nebula.client import Acl, AclFilter
-from nebula.client.core.admin import BROKER, GROUP, TOPIC
+from nebula.client.core.administration.admin import BROKER, GROUP, TOPIC
 from nebula.cluster.placement import plan_replication
 from nebula.errors import ClientError, NotAuthorised
 from nebula.errors.words import format_count

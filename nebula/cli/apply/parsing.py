@@ -26,8 +26,8 @@ from nebula.cli.apply.declaration import (
 )
 from nebula.cli.apply.locations import toml_string
 from nebula.client import Acl
-from nebula.client.core.acls import THE_CLUSTER
-from nebula.client.core.admin import check_password
+from nebula.client.core.administration.acls import THE_CLUSTER
+from nebula.client.core.administration.admin import check_password
 from nebula.client.core.values import setting_text
 from nebula.cluster.access.acls import ANYWHERE, EVERY, MAX_NAME_LENGTH
 from nebula.cluster.access.quotas import IP, KEYS, AlterQuotas, Entity, quota_change_error

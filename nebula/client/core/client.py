@@ -8,29 +8,29 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from nebula.client._compat import CONSUME_LAYOUTS, reads_old_pickles, unpacked_as
-from nebula.client.core.acls import AclCalls
-from nebula.client.core.admin import TopicCalls, UserCalls
-from nebula.client.core.apis import DESCRIBE_CLUSTER
-from nebula.client.core.building import Message
-from nebula.client.core.classic_group import DEFAULT_ASSIGNORS, ClassicGroupConsumer
-from nebula.client.core.cluster import Cluster
-from nebula.client.core.consumer import Consumer
-from nebula.client.core.coordinated_group import CoordinatedGroupConsumer, is_pattern
-from nebula.client.core.feed import Feed, FeedOptions, GroupFeed
+from nebula.client.core.administration.acls import AclCalls
+from nebula.client.core.administration.admin import TopicCalls, UserCalls
+from nebula.client.core.administration.groups import GroupCalls
+from nebula.client.core.connections.apis import DESCRIBE_CLUSTER
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.connections.network import Address, Environment, Network
+from nebula.client.core.consuming.consumer import Consumer
+from nebula.client.core.consuming.positions import ReadPosition
+from nebula.client.core.consuming.starts import Start, partition_offsets, starts_by_partition
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.group import LAST_COMMIT, GroupConsumer, RebalanceListener
-from nebula.client.core.groups import GroupCalls
-from nebula.client.core.job_feed import JobConsumer, QueueFeed
-from nebula.client.core.job_retries import JobRetries, RetryTopic
-from nebula.client.core.job_scheduler import JobScheduler
+from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
+from nebula.client.core.jobs.queue.retry_topic import JobRetries, RetryTopic
+from nebula.client.core.jobs.queue.scheduler import JobScheduler
+from nebula.client.core.jobs.source import Feed, FeedOptions, GroupFeed
 from nebula.client.core.loop import Loop
-from nebula.client.core.network import Address, Environment, Network
-from nebula.client.core.positions import ReadPosition
-from nebula.client.core.producer import Producer, Publisher
+from nebula.client.core.membership.classic_group import DEFAULT_ASSIGNORS, ClassicGroupConsumer
+from nebula.client.core.membership.coordinated_group import CoordinatedGroupConsumer, is_pattern
+from nebula.client.core.membership.group import LAST_COMMIT, GroupConsumer, RebalanceListener
+from nebula.client.core.producing.producer import Producer, Publisher
+from nebula.client.core.producing.transactions import ABORT_S, TransactionPhase
+from nebula.client.core.records.building import Message
 from nebula.client.core.settings import Settings, Span
-from nebula.client.core.share_group import ShareGroupConsumer
-from nebula.client.core.starts import Start, partition_offsets, starts_by_partition
-from nebula.client.core.transactions import ABORT_S, TransactionPhase
+from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.values import invalid_argument
 from nebula.errors.client import (
     ClientClosed,

@@ -13,7 +13,7 @@ from numbers import Real
 from reprlib import Repr
 from typing import Any
 
-from nebula.client.core.building import EPOCH
+from nebula.client.core.records.building import EPOCH
 from nebula.errors.client import InvalidArgument
 from nebula.model import TopicPartition
 from nebula.records.record import RECENT_SECONDS as RECENT_SECONDS

@@ -9,7 +9,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.checked_calls import SchemaKind, call
-from nebula.client.core.building import Message
+from nebula.client.core.records.building import Message
 from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import invalid_argument
 from nebula.client.serialization.serializers import (

@@ -9,7 +9,7 @@ from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, overload
 
-from nebula.client.core.building import Message
+from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
 from nebula.client.serialization.instances import FROM_BINARY, FROM_JSON, classes_of, instance_of, parsed_json
 from nebula.client.serialization.model_schemas import with_optional_computed, with_types, with_untyped_additions

@@ -6,7 +6,7 @@ import signal
 from urllib.request import urlopen
 
 from nebula.broker.control.replica_mover import CATCHING_UP
-from nebula.client.core import apis
+from nebula.client.core.connections import apis
 from nebula.testing.processes import ProcessCluster, eventually
 from nebula.testing.wireclient import WireClient
 from tests.support.process_world import Load, ThreeNodes, membership, voter_of

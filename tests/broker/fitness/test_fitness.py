@@ -17,7 +17,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.network import link_monitor
 from nebula.broker.replicas import repair
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.client.core.apis import FIND_COORDINATOR, METADATA
+from nebula.client.core.connections.apis import FIND_COORDINATOR, METADATA
 from nebula.raft.messages import Append
 from nebula.storage import CorruptLog
 from tests.support.simulator.cluster import reactor

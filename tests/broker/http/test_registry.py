@@ -19,7 +19,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient, __version__
 from nebula.broker.kafka.schema_topic import SchemaTopic
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.errors import ClientError
 from nebula.model import StartRefused
 from nebula.testing import Broker

@@ -6,7 +6,7 @@ import json
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.committed_batches import batch_for_restore
+from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.records.batch import walk
 from nebula.records.compaction import WIDEST, filler_batch

@@ -17,10 +17,10 @@ from nebula.broker.mirrors.tail_comparison import read_committed
 from nebula.broker.mirrors.topic_copy import SET_FOR_TOPIC
 from nebula.broker.process.clock import pause
 from nebula.broker.services.operations import OrderRequest, ReportRequest
-from nebula.client.core.admin import Config
-from nebula.client.core.cluster import Metadata
-from nebula.client.core.groups import GroupRow
-from nebula.client.core.offsets import COMMITTED, EARLIEST
+from nebula.client.core.administration.admin import Config
+from nebula.client.core.administration.groups import GroupRow
+from nebula.client.core.connections.cluster import Metadata
+from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST
 from nebula.errors.client import from_kafka
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header, stamp

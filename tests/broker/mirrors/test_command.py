@@ -15,10 +15,10 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.cluster_access import ClusterAccess, StoredOffset
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl, AclFilter
-from nebula.client.core.cluster import Metadata
-from nebula.client.core.commits import CommittedOffset
-from nebula.client.core.committed_batches import batch_for_restore
+from nebula.client.core.administration.acls import Acl, AclFilter
+from nebula.client.core.connections.cluster import Metadata
+from nebula.client.core.membership.commits import CommittedOffset
+from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.groups.records import OffsetWriter
 from nebula.errors.client import ClientError, InvalidConfig, InvalidPartitions, NoSuchTopic, NotEnoughReplicas
 from nebula.model import TopicPartition

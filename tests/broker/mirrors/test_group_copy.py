@@ -8,7 +8,7 @@ from nebula.broker.mirrors.calls import apply_mirrored_offsets, apply_mirrored_q
 from nebula.broker.mirrors.group_offsets import SourceOffset, next_offset
 from nebula.broker.mirrors.queue_positions import SourcePosition
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.client.core.groups import GroupRow
+from nebula.client.core.administration.groups import GroupRow
 from nebula.cluster.groups.records import Committed, OffsetWriter
 from nebula.cluster.mirrors import PROMOTED
 from nebula.cluster.shares import RecordState, StoredSpan

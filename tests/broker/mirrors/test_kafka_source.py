@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.trust.certificate_files import trusting_context
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.testing import Broker
 from nebula.testing.directories import new_directory, remove_directory
 from nebula.testing.processes import ProcessCluster, eventually

@@ -17,9 +17,9 @@ from nebula.broker.mirrors.fetch_session import LEADER_ONLY, MAX_FETCH_BYTES, Fe
 from nebula.broker.mirrors.source_logs import Diverged, check_epoch, source_batches
 from nebula.broker.mirrors.topic_copy import copied_configs
 from nebula.broker.mirrors.types import MirrorRefused
-from nebula.client.core.admin import Config
-from nebula.client.core.connection import NodeResponse
-from nebula.client.core.offsets import COMMITTED
+from nebula.client.core.administration.admin import Config
+from nebula.client.core.connections.connection import NodeResponse
+from nebula.client.core.consuming.offsets import COMMITTED
 from nebula.cluster.mirrors import MIRROR, is_same_topic
 from nebula.errors.client import ClientError, ConnectionLost, TimedOut, UnsupportedByBroker
 from nebula.model import InvalidBatch, TopicPartition

@@ -10,7 +10,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.configs import FENCED
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition

@@ -14,7 +14,7 @@ from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.service import FAILING_S, LATE_S, Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.services.operations import ReportAcl, ReportRequest
-from nebula.client.core.committed_batches import committed_between
+from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.configs import FENCED, MAX_PENDING, PROMOTION, RESTORING, UNFINISHED, UNRECONCILED
 from nebula.cluster.transactions import TransactionRefused

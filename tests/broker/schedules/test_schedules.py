@@ -21,7 +21,7 @@ from nebula.broker.control import cluster_formation, creation
 from nebula.broker.trust.certificate_files import trusting_context
 from nebula.broker.trust.client_trust import client_authorities
 from nebula.broker.trust.secret import admin_password, read_secrets
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.cluster.commands import CreateTopic, FinalizeLevel, RegisterNode
 from nebula.cluster.state import ClusterState
 from nebula.errors.client import (

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep import compaction as passes
 from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
-from nebula.client.core.building import read
+from nebula.client.core.records.building import read
 from nebula.cluster.cleaning import CompactionConfig
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch

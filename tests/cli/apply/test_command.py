@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from nebula.backup.cluster_access import ROWS_PER_REQUEST, ClusterAccess
 from nebula.cli.apply import command
 from nebula.client import Acl, AclFilter, TopicPartition, User
-from nebula.client.core.apis import DESCRIBE_CONFIGS
+from nebula.client.core.connections.apis import DESCRIBE_CONFIGS
 from nebula.errors import InvalidConfig, NotAuthorised, TimedOut
 from nebula.wire.scram import HASHES, derive_keys, salt_password
 from tests.cli.apply.files import acl_entry

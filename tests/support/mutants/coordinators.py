@@ -14,7 +14,7 @@ from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.connection import RefusedBatches
 from nebula.broker.replicas.tail_reader import TailReader
-from nebula.client.core.transactions import ClientTransactions
+from nebula.client.core.producing.transactions import ClientTransactions
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.transactions.delegation import Delegation
 from tests.support.mutants.catchers import Test

@@ -9,7 +9,8 @@ from confluent_kafka import KafkaException, Producer
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
-from nebula.client.core import apis, transactions
+from nebula.client.core.connections import apis
+from nebula.client.core.producing import transactions
 from nebula.errors import ProducerFenced
 from nebula.testing import Broker
 from nebula.testing.processes import eventually

@@ -9,7 +9,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
-from nebula.client.core.acls import Acl
+from nebula.client.core.administration.acls import Acl
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records

@@ -5,7 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis.share_fetch import ShareApi
-from nebula.client.core.job_prefetch import PrefetchWindow
+from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
 from tests.support.simulator.cluster.jobs import QUEUES, START_S, JobCluster, JobWorker, PrefetchingWorker, RunWorker
 
 TIER = "gate"

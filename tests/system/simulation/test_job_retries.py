@@ -7,7 +7,7 @@ from itertools import pairwise
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
-from nebula.client.core import job_retries
+from nebula.client.core.jobs.queue import retry_topic as job_retries
 from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobWorker
 from tests.support.tiers import in_tier

@@ -10,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.led_share_partition import LATE_ACCEPT_S
 from nebula.broker.kafka.apis.share_fetch import ShareApi
 from nebula.client import Retry
-from nebula.client.core import job_scheduler
+from nebula.client.core.jobs.queue import scheduler as job_scheduler
 from tests.support.simulator.cluster.jobs import (
     QUEUES,
     CeleryWorker,

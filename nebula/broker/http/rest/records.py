@@ -117,7 +117,7 @@ class HttpReading:
 
     def records(self, index: int, row: dict[str, Any]) -> Iterator[Record]:
         """The requested records of a fetch response. Only one batch at a time is decoded."""
-        from nebula.client.core.building import AbortedBatches  # few nodes need the client
+        from nebula.client.core.records.building import AbortedBatches  # few nodes need the client
 
         data, aborted = row["records"], AbortedBatches(row["aborted_transactions"] or ())
         end = math.inf if self.ends is None else self.ends[index]
@@ -203,7 +203,7 @@ class RelayedLookup:
 
     async def resolve(self, start: int | str, indexes: Iterable[int]) -> dict[int, Offset]:
         """The offset of a start position in each of these partitions."""
-        from nebula.client.core.start_offsets import resolve_starts
+        from nebula.client.core.consuming.start_offsets import resolve_starts
 
         wanted = {TopicPartition(self.topic.name, index): start for index in indexes}
         found = await resolve_starts(self, wanted)
@@ -211,7 +211,7 @@ class RelayedLookup:
 
     async def position(self, name: str, text: str, indexes: Sequence[int], now_ms: int) -> dict[int, Offset]:
         """The offsets that the parameter `from` or `until` stands for."""
-        from nebula.client.core.starts import TEXT_FORMS, offsets_by_partition, start_of
+        from nebula.client.core.consuming.starts import TEXT_FORMS, offsets_by_partition, start_of
 
         if by_partition := offsets_by_partition(text):
             return await self._given_offsets(name, *by_partition, indexes)

@@ -97,7 +97,7 @@ def _schedule_id(call: HttpCall) -> str:
 
 def _times(call: HttpCall, now_ms: int) -> tuple[int, RecurrenceRule | None]:
     """The due time of a schedule or of its first occurrence, and its rule if it recurs."""
-    from nebula.client.core.schedules import RuleOptions, interval_of_text, schedule_times
+    from nebula.client.core.producing.schedules import RuleOptions, interval_of_text, schedule_times
 
     cron, zone, every, schedule_id = (call.query.get(name, [None])[-1] for name in ("cron", "zone", "every", "id"))
     if cron is None and zone is None and every is None:
@@ -115,7 +115,7 @@ def _sentence(text: str) -> str:
 
 
 def _due_ms(call: HttpCall, now_ms: int) -> int:
-    from nebula.client.core.schedules import due_ms_of_text  # few nodes need the client
+    from nebula.client.core.producing.schedules import due_ms_of_text  # few nodes need the client
 
     text = call.query.get("at", [""])[-1]
     try:

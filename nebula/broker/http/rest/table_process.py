@@ -13,7 +13,7 @@ import os
 from collections.abc import Iterator
 from typing import Any
 
-from nebula.client.core.building import AbortedBatches
+from nebula.client.core.records.building import AbortedBatches
 from nebula.errors.client import InvalidArgument, RecordSchemaMismatch, TablesMissing
 from nebula.model import NebulaError, TopicPartition
 from nebula.schemas import ParsedSchema, RegistryRefusal, SchemaText, parsed

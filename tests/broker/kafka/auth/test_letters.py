@@ -7,8 +7,8 @@ from unittest.mock import Mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.passwords import credential
-from nebula.client.core import connection
-from nebula.client.core.admin import UserCalls
+from nebula.client.core.administration.admin import UserCalls
+from nebula.client.core.connections import connection
 from nebula.client.core.settings import Settings
 from nebula.errors.client import InvalidRequest
 from nebula.wire.scram import is_ambiguous, is_refused, sasl_prepare

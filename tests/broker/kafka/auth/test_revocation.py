@@ -23,7 +23,7 @@ from nebula.broker.http.server import HttpServer
 from nebula.broker.kafka.auth.bearer import RENEWED_S
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
-from nebula.client.core.apis import FIND_COORDINATOR
+from nebula.client.core.connections.apis import FIND_COORDINATOR
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential
 from tests.broker.http.test_server import FakeNode, Socket

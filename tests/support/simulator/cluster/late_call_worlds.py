@@ -9,7 +9,7 @@ from unittest import mock
 from nebula.broker.control.identity import Identity
 from nebula.broker.http.console.calls import transfer_leaderships
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.client.core.apis import ALTER_SHARE_OFFSETS
+from nebula.client.core.connections.apis import ALTER_SHARE_OFFSETS
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import ClientError
 from nebula.levels import FIFTH, FOURTH

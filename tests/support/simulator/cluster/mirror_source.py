@@ -13,7 +13,7 @@ from itertools import count
 from typing import Any
 
 from nebula.broker.settings import NodeSettings
-from nebula.client.core.commits import CommittedOffset, NonMemberCoordinator, commit
+from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit
 from nebula.client.deferred import Client
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from nebula.client.core.apis import PRODUCE
-from nebula.client.core.committed_batches import batch_for_restore
+from nebula.client.core.connections.apis import PRODUCE
+from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.records.batch import walk

@@ -17,7 +17,7 @@ from dataclasses import replace
 from unittest import mock
 
 from nebula.broker.tiers import lease
-from nebula.client.core.admin import BROKER
+from nebula.client.core.administration.admin import BROKER
 from nebula.cluster.config_edits import GRACE_PERIOD
 from nebula.raft.leader import agreed
 from nebula.records.batch import walk

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from nebula.broker.coordinators.transaction_coordinators import LATE_S
-from nebula.client.core.connection import Connection
-from nebula.client.core.network import Address
+from nebula.client.core.connections.connection import Connection
+from nebula.client.core.connections.network import Address
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL

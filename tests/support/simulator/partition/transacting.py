@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from twisted.internet.defer import Deferred
 
-from nebula.client.core.building import read
+from nebula.client.core.records.building import read
 from nebula.model import InvalidBatch, NebulaError, Offset, TopicPartition
 from nebula.records.batch import TRANSACTIONAL, crc_ok, read_header, walk
 from nebula.records.control import TransactionEnd, end_batch

@@ -1,0 +1,631 @@
+"""The admin requests for consumer groups: members, lag, and offset resets."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+
+from nebula.assignors.protocol import decode_assignment
+from nebula.client._compat import unpacked_as
+from nebula.client.core.connections import apis
+from nebula.client.core.connections.apis import ApiKey, RequestT, ResponseT
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.consuming.offsets import EARLIEST, list_offsets, offsets_at, timestamps
+from nebula.client.core.consuming.offsets import ends as list_ends
+from nebula.client.core.consuming.starts import Start, partition_offsets, starts_by_partition
+from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
+from nebula.client.core.membership.coordinated_group import LEAVES
+from nebula.errors.client import (
+    ClientError,
+    GroupNotEmpty,
+    InvalidArgument,
+    InvalidGroup,
+    NoSuchTopic,
+    NotLeader,
+    UnsupportedByBroker,
+    from_kafka,
+)
+from nebula.model import DecodeError, TopicPartition
+from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS, TOPIC_AUTHORIZATION_FAILED
+
+if TYPE_CHECKING:
+    from nebula.wire import bodies
+
+ALL_GROUPS: bodies.ListGroupsRequest = {"states_filter": [], "types_filter": []}
+"""The body of a ListGroups request without filters."""
+DEAD = "Dead"
+"""The state that brokers report for a group that does not exist."""
+GROUP = 32
+"""Kafka's number for groups among the resources that can have configs."""
+RowT = TypeVar("RowT", bound=Mapping[str, Any])
+GROUP_TOPICS = ("__consumer_offsets", "__share_group_state")
+"""The internal topics that hold the positions of groups."""
+RESET_TAGS: bodies.OffsetCommitRequestPartitions = {"writer": 3}
+"""Tells Nebula that a commit is a reset, so that a new group can still become a share group. Kafka ignores it."""
+PORTRAIT = "nebula.portrait"
+LOADING_S, POLL_S = 2.0, 0.05
+"""How long a list waits for a node that is loading its groups, and the pause between its requests."""
+
+
+@fields_in_help
+@unpacked_as(3)
+class GroupRow(NamedTuple):
+    """One group in the list of all groups."""
+
+    name: str
+    """The group ID."""
+    state: str
+    """Empty, PreparingRebalance, CompletingRebalance, Stable; "" from old brokers."""
+    kind: str
+    """"consumer", "connect" …"""
+    protocol: str = "classic"
+    """The group protocol. With classic, the members assign the partitions. With consumer (KIP-848),
+    share (KIP-932) and streams (KIP-1071), the coordinator does. Empty if the broker does not report it."""
+
+
+@fields_in_help
+@unpacked_as(5)
+class GroupInfo(NamedTuple):
+    """One group."""
+
+    name: str
+    """The group ID."""
+    state: str
+    """Empty, PreparingRebalance, CompletingRebalance, Stable."""
+    kind: str
+    """"consumer", "connect" …"""
+    assignor: str
+    """The name of the partition assignor; empty if the group has no members."""
+    members: list[MemberInfo]
+    """The group's members."""
+    protocol: str = "classic"
+    """classic, consumer, share or streams, as in `GroupRow`."""
+    epoch: int | None = None
+    """How often its members, topics or subscriptions have changed; members have reached this or an earlier
+    epoch. None: classic."""
+
+
+@fields_in_help
+class Lag(NamedTuple):
+    """How far a group is behind in one partition."""
+
+    topic: str
+    """The topic."""
+    partition: int
+    """The number of the partition."""
+    committed: int
+    """The committed offset; -1 if there is none."""
+    end: int
+    """The end of the partition: the offset that the next record gets."""
+    lag: int
+    """Records that are there and that the group has not consumed; -1 if it has committed nothing."""
+    metadata: str
+    """The text that was committed with the offset."""
+    member: str
+    """Id of the member that reads the partition; "" if none does."""
+    seconds: float | None = None
+    """How long the next record has waited, by its timestamp; 0 at the end. None: not asked for, or not known."""
+
+
+def _listed(response: bodies.ListGroupsResponse) -> set[GroupRow]:
+    return {
+        GroupRow(row["group_id"], row.get("group_state", ""), row["protocol_type"], row.get("group_type", "").lower())
+        for row in response["groups"]
+    }
+
+
+class GroupCalls:
+    """The admin requests for groups."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+
+    async def all(self, deadline: float) -> list[GroupRow]:
+        """The groups of every node that responds. :raises ClientError: no node did."""
+        cluster = self._cluster
+        await cluster.retried("listing nodes", lambda: cluster.refresh([]), deadline)
+        rows: set[GroupRow] = set()
+        failures: dict[Any, ClientError] = {}
+        for node, address in cluster.metadata.nodes.items():
+            try:
+                rows |= await self._of_node(node, deadline, LOADING_S)
+            except ClientError as failed:
+                failures[address] = failed
+        if failures and len(failures) == len(cluster.metadata.nodes):
+            raise cluster.unreachable_error(failures)
+        return sorted(rows)
+
+    async def of_all_coordinators(self, deadline: float) -> list[GroupRow]:
+        """The groups of every coordinator. `all` lacks those of a node that is down, is loading, or was just elected.
+
+        :raises ClientError: some partition of the groups' internal topics has no leader that responds
+            before the deadline.
+        """
+        cluster = self._cluster
+
+        async def ask() -> list[GroupRow]:
+            await cluster.refresh(GROUP_TOPICS)
+            leaders = {name: known.leaders for name in GROUP_TOPICS if (known := cluster.metadata.topics.get(name))}
+            if dead := [
+                f"{name}-{number}" for name, row in leaders.items() for number, node in enumerate(row) if node < 0
+            ]:
+                raise NotLeader(f"{', '.join(dead)}: no leader")
+            found: dict[str, GroupRow] = {}
+            for node in set(
+                leaders.get(GROUP_TOPICS[0]) or cluster.metadata.nodes
+            ):  # the topic may be hidden from this user
+                found |= {row.name: row for row in await self._of_node(node, deadline)}
+            return sorted(found.values())
+
+        return await cluster.retried("listing groups", ask, deadline)
+
+    async def _of_node(self, node: int, deadline: float, loading_s: float = 0.0) -> set[GroupRow]:
+        """The groups of one node. One that is loading them gets `loading_s` to finish."""
+        cluster = self._cluster
+        until = min(deadline, cluster.loop.now + loading_s)
+        while True:
+            response = (await cluster.node(node).call(apis.LIST_GROUPS, ALL_GROUPS, cluster.timeout(deadline))).body
+            if response["error_code"] != COORDINATOR_LOAD_IN_PROGRESS or cluster.loop.now + POLL_S >= until:
+                break
+            await cluster.loop.sleep(POLL_S)
+        if response["error_code"]:
+            raise from_kafka(response["error_code"], f"listing groups of node {node}")
+        return _listed(response)
+
+    async def describe(self, name: str, deadline: float) -> GroupInfo:
+        """A group's state and members. :raises InvalidGroup: there is no such group."""
+        request: bodies.DescribeGroupsRequest = {"groups": [name]}
+        row = await self._ask(name, apis.DESCRIBE_GROUPS, request, lambda it: it["groups"][0], deadline)
+        if row["group_state"] == DEAD:  # perhaps its coordinator assigns, and this call does not know it
+            for each in _listed(await self._ask(name, apis.LIST_GROUPS, ALL_GROUPS, lambda it: it, deadline)):
+                if each.name == name and each.state != DEAD:
+                    return await self._coordinated(each, deadline)
+            raise InvalidGroup(f"there is no group {name!r}")
+        members = [
+            MemberInfo(
+                each["member_id"],
+                each["client_id"],
+                each["client_host"],
+                each.get("group_instance_id"),
+                _assignment(row["protocol_type"], each["member_assignment"]),
+            )
+            for each in row["members"]
+        ]
+        return GroupInfo(name, row["group_state"], row["protocol_type"], row["protocol_data"], members)
+
+    async def _coordinated(self, group: GroupRow, deadline: float) -> GroupInfo:
+        name = group.name
+        found = GroupInfo(name, group.state, group.kind, "", [], group.protocol)
+        body: bodies.ConsumerGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
+        if group.protocol == "consumer":
+            consumer = await self._ask(name, apis.DESCRIBE_COORDINATED, body, lambda it: it["groups"][0], deadline)
+            state, epoch = consumer["group_state"], consumer["group_epoch"]
+            members, assignor = _consumer_members(consumer), consumer["assignor_name"]
+        elif group.protocol == "share":
+            share = await self._ask(name, apis.DESCRIBE_SHARE, body, lambda it: it["groups"][0], deadline)
+            state, epoch = share["group_state"], share["group_epoch"]
+            members, assignor = _share_members(share), share["assignor_name"]
+        elif group.protocol == "streams":
+            request: bodies.StreamsGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
+            streams = await self._ask(name, apis.DESCRIBE_STREAMS, request, lambda it: it["groups"][0], deadline)
+            state, epoch = streams["group_state"], streams["group_epoch"]
+            members, assignor = _streams_members(streams), streams.get("assignor_name") or ""
+        else:
+            return found
+        return found._replace(state=state, assignor=assignor if members else "", members=members, epoch=epoch)
+
+    async def remove_member(self, name: str, member: str, deadline: float, dry: bool = False) -> MemberInfo:
+        """Remove a member from its group, so that others read its partitions. A program that still runs joins again.
+
+        :param member: its id, or the name of its client or as a static member, if only one has that.
+        :param dry: only find it.
+        :raises InvalidGroup: there is no such group, or no such member.
+        """
+        info = await self.describe(name, deadline)
+        found = [each for each in info.members if member == each.id]
+        found = found or [
+            each for each in info.members if member in (each.instance, each.client_id, each.client_id.partition("@")[0])
+        ]
+        if len(found) != 1:
+            known = ", ".join(each.id for each in found or info.members) or "none"
+            text = f"{len(found)} members of group {name!r} are named" if found else f"group {name!r} has no member"
+            raise InvalidGroup(f"{text} {member!r}; its members: {known}")
+        (each,) = found
+        if not dry:
+            await self._leave(name, info.protocol, each, deadline)
+        return each
+
+    async def _leave(self, name: str, protocol: str, member: MemberInfo, deadline: float) -> None:
+        """Send the request with which the member itself would leave."""
+        if protocol == "consumer":
+            consumer: bodies.ConsumerGroupHeartbeatRequest = {
+                "group_id": name,
+                "member_id": member.id,
+                "member_epoch": LEAVES,
+                "instance_id": member.instance,
+                "rebalance_timeout_ms": -1,
+            }
+            await self._ask(name, apis.GROUP_HEARTBEAT, consumer, lambda it: it, deadline)
+        elif protocol == "share":
+            share: bodies.ShareGroupHeartbeatRequest = {
+                "group_id": name,
+                "member_id": member.id,
+                "member_epoch": LEAVES,
+            }
+            await self._ask(name, apis.SHARE_HEARTBEAT, share, lambda it: it, deadline)
+        elif protocol == "streams":
+            streams: bodies.StreamsGroupHeartbeatRequest = {
+                "group_id": name,
+                "member_id": member.id,
+                "member_epoch": LEAVES,
+                "instance_id": member.instance,
+                "rebalance_timeout_ms": -1,
+            }
+            await self._ask(name, apis.STREAMS_HEARTBEAT, streams, lambda it: it, deadline)
+        else:
+            row: bodies.LeaveGroupRequestMembers = {
+                "member_id": member.id,
+                "group_instance_id": member.instance,
+                "reason": "removed by an administrator",
+            }
+            request: bodies.LeaveGroupRequest = {"group_id": name, "member_id": member.id, "members": [row]}
+            await self._ask(name, apis.LEAVE_GROUP, request, lambda it: it["members"][0], deadline)
+
+    async def portrait(self, name: str, deadline: float) -> dict[str, Any] | None:
+        """The coordinator's description of the group (`nebula.cluster.groups.description`);
+        None if the broker is not Nebula."""
+        body: bodies.DescribeConfigsRequest = {
+            "resources": [{"resource_type": GROUP, "resource_name": name, "configuration_keys": [PORTRAIT]}],
+            "include_synonyms": False,
+        }
+        try:
+            row = await self._ask(name, apis.DESCRIBE_CONFIGS, body, lambda it: it["results"][0], deadline)
+        except ClientError as refused:
+            if refused.kafka_code is None or refused.retriable:
+                raise
+            return None
+        found = {config["name"]: config["value"] for config in row["configs"]}
+        return json.loads(text) if (text := found.get(PORTRAIT)) else None
+
+    async def offsets(self, name: str, deadline: float) -> dict[TopicPartition, CommittedOffset]:
+        """The group's committed offsets; for a share group, the first unsettled offset of each partition."""
+        try:
+            found = await fetch_committed(NonMemberCoordinator(self._cluster, name), None, deadline, stable=False)
+        except InvalidGroup:
+            if not await self._is_shared(name, deadline):
+                raise
+        else:
+            # For a share group, Kafka responds with no offsets and no error.
+            if found or not await self._is_shared(name, deadline):
+                return {tp: each for tp, each in found.items() if each.offset >= 0}
+        shared = await self.share_offsets(name, deadline)
+        return {tp: CommittedOffset(first) for tp, (first, _lag) in shared.items()}
+
+    async def _is_shared(self, name: str, deadline: float) -> bool:
+        """Whether a share group with this name exists."""
+        body: bodies.ShareGroupDescribeRequest = {"group_ids": [name], "include_authorized_operations": False}
+        try:
+            await self._ask(name, apis.DESCRIBE_SHARE, body, lambda it: it["groups"][0], deadline)
+        except (InvalidGroup, UnsupportedByBroker):
+            return False
+        except ClientError as refused:
+            if refused.kafka_code != TOPIC_AUTHORIZATION_FAILED:  # only a share group's members cause this error
+                raise
+        return True
+
+    async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
+        """Where a share group is in each partition, and how many records it has not settled there."""
+        body: bodies.DescribeShareGroupOffsetsRequest = {"groups": [{"group_id": name, "topics": None}]}
+        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        return {
+            TopicPartition(topic["topic_name"], row["partition_index"]): (row["start_offset"], row.get("lag", -1))
+            for topic in response["topics"]
+            for row in topic["partitions"]
+            if row["start_offset"] >= 0
+        }
+
+    async def share_states(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, bytes | None]]:
+        """A share group's start offset in each partition, and the packed state of later records; None if the broker
+        does not report that."""
+        body: bodies.DescribeShareGroupOffsetsRequest = {
+            "groups": [{"group_id": name, "topics": None, "with_spans": True}]
+        }
+        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        return {
+            TopicPartition(topic["topic_name"], row["partition_index"]): (
+                row["start_offset"],
+                bytes(row.get("spans", b"")) if response.get("with_spans") or row.get("lag") == 0 else None,
+            )
+            for topic in response["topics"]
+            for row in topic["partitions"]
+            if row["start_offset"] >= 0
+        }
+
+    async def with_configs(self, deadline: float) -> list[str] | None:
+        """The groups that have configs, whether they exist or not. None: the cluster cannot list them (KIP-1142)."""
+        cluster, what = self._cluster, "listing the groups that have configs"
+
+        async def ask() -> list[str] | None:
+            request: bodies.ListConfigResourcesRequest = {"resource_types": [GROUP]}
+            response = await cluster.any_node(apis.LIST_CONFIG_RESOURCES, request, deadline, 1)
+            if response.body["error_code"]:
+                raise from_kafka(response.body["error_code"], what)
+            return [row["resource_name"] for row in response.body["config_resources"]] if response.version else None
+
+        try:
+            return await cluster.retried(what, ask, deadline)
+        except UnsupportedByBroker:
+            return None
+
+    async def lag(self, name: str, deadline: float, seconds: bool = False) -> list[Lag]:
+        """The lag in every existing partition that the group reads or has committed.
+        `seconds` costs at least one fetch from every leader.
+
+        :raises InvalidGroup: there is no such group.
+        """
+        info, records_ends = await self.describe(name, deadline), dict[TopicPartition, int]()
+        if info.protocol == "share":
+            shared = await self.share_offsets(name, deadline)
+            found = await list_ends(self._cluster, shared, deadline, records_ends)
+            rows = [Lag(*tp, shared[tp][0], end, shared[tp][1], "", "") for tp, end in sorted(found.items())]
+            return await self._with_seconds(rows, found | records_ends, deadline) if seconds else rows
+        readers = {tp: member.id for member in info.members for tp in member.assignment}
+        committed = await self.offsets(name, deadline)
+        ends = await list_ends(self._cluster, {*committed, *readers}, deadline, records_ends)
+        records_ends = ends | records_ends
+        late = [tp for tp, end in records_ends.items() if 0 <= committed.get(tp, CommittedOffset(-1)).offset < end]
+        starts = await list_offsets(self._cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
+        rows = []
+        for tp in sorted(ends):
+            offset, metadata = committed.get(tp, CommittedOffset(-1))
+            # Deleted records do not count as lag.
+            first = max(offset, starts[tp][0]) if tp in starts else offset
+            lag = max(0, records_ends[tp] - first) if offset >= 0 else -1
+            rows.append(Lag(tp.topic, tp.partition, offset, ends[tp], lag, metadata, readers.get(tp, "")))
+        return await self._with_seconds(rows, records_ends, deadline) if seconds else rows
+
+    async def _with_seconds(
+        self, rows: list[Lag], records_ends: Mapping[TopicPartition, int], deadline: float
+    ) -> list[Lag]:
+        """Add how long the next record has waited. The partitions furthest behind are asked about first."""
+        order = sorted((row for row in rows if row.lag > 0), key=lambda row: -row.lag)
+        lags = {TopicPartition(row.topic, row.partition): row.lag for row in order}
+        wanted = {tp: records_ends[tp] - lag for tp, lag in lags.items()}
+        found, now = await timestamps(self._cluster, wanted, deadline), self._cluster.environment.wall_ms()
+
+        def age(row: Lag) -> float | None:
+            since = found.get(TopicPartition(row.topic, row.partition))
+            return 0.0 if row.lag == 0 else None if since is None else max(0.0, (now - since) / 1000)
+
+        return [row._replace(seconds=age(row)) for row in rows]
+
+    async def reset(
+        self,
+        name: str,
+        topic: str,
+        to: Start,
+        deadline: float,
+        partitions: Sequence[int] | None = None,
+        dry: bool = False,
+    ) -> dict[TopicPartition, int]:
+        """Commit new offsets for a group without members. Returns what was committed or, with `dry`, would be.
+
+        An offset outside a partition is replaced by the partition's start or end.
+
+        :raises GroupNotEmpty: it has members. :raises NoSuchTopic: there is no such topic.
+        """
+        cluster = self._cluster
+        # The cached metadata may lack new partitions.
+        await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
+        known = await cluster.topic(topic, deadline)
+        wanted = range(len(known.leaders)) if partitions is None else partitions
+        for number in wanted:
+            if not 0 <= number < len(known.leaders):
+                raise NoSuchTopic(f"{topic}-{number}: the topic has {len(known.leaders)} partitions")
+        if named := partition_offsets(to):  # the other partitions keep their offsets
+            wanted = [number for number in wanted if number in named]
+        starts = starts_by_partition(to, topic, len(known.leaders), wanted, to)
+        if not starts and named:
+            raise InvalidArgument(f"the position {to!r} has no offset for the partitions {partitions}")
+        offsets = await offsets_at(cluster, starts, deadline)
+        if not dry:
+            await self.set_offsets(name, offsets, deadline)
+        return offsets
+
+    async def set_offsets(self, name: str, offsets: Mapping[TopicPartition, int], deadline: float) -> None:
+        """Commit offsets for a group without members. :raises GroupNotEmpty: it has members."""
+        if await self._is_shared(name, deadline):
+            request: bodies.AlterShareGroupOffsetsRequest = {
+                "group_id": name,
+                "topics": [
+                    {
+                        "topic_name": topic,
+                        "partitions": [{"partition_index": tp.partition, "start_offset": offsets[tp]} for tp in tps],
+                    }
+                    for topic, tps in apis.by_topic(offsets)
+                ],
+            }
+            response = await self._ask(name, apis.ALTER_SHARE_OFFSETS, request, lambda it: it, deadline)
+            for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
+                raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
+            return
+        await self.commit_offsets(name, {tp: CommittedOffset(offset) for tp, offset in offsets.items()}, deadline)
+
+    async def commit_offsets(
+        self, name: str, wanted: Mapping[TopicPartition, CommittedOffset], deadline: float
+    ) -> None:
+        """Like `set_offsets`, for a consumer group and with metadata."""
+        coordinator = NonMemberCoordinator(self._cluster, name)
+
+        async def once() -> None:
+            try:
+                await commit(coordinator, wanted, deadline, tags=dict.fromkeys(wanted, RESET_TAGS))
+            except ClientError as failed:
+                if type(failed).__name__ in ("UnknownMember", "RebalanceInProgress"):
+                    raise GroupNotEmpty(f"group {name!r} has members", kafka_code=failed.kafka_code) from failed
+                raise
+
+        await self._cluster.retried(f"setting offsets of group {name!r}", once, deadline)
+
+    async def delete(self, name: str, deadline: float) -> None:
+        """Delete a group and its offsets.
+
+        :raises GroupNotEmpty: it has members.
+        :raises InvalidGroup: there is none.
+        """
+        doubts: list[ClientError] = []
+        try:
+            request: bodies.DeleteGroupsRequest = {"groups_names": [name]}
+            await self._ask(name, apis.DELETE_GROUPS, request, lambda it: it["results"][0], deadline, doubts)
+        except InvalidGroup:
+            if not doubts:  # with doubts, an earlier attempt deleted it and its response was lost
+                raise
+
+    async def delete_offsets(self, name: str, partitions: Sequence[TopicPartition], deadline: float) -> None:
+        """Delete committed offsets. :raises GroupNotEmpty: the group's members read the topic."""
+        request: bodies.OffsetDeleteRequest = {
+            "group_id": name,
+            "topics": [
+                {"name": topic, "partitions": [{"partition_index": tp.partition} for tp in tps]}
+                for topic, tps in apis.by_topic(partitions)
+            ],
+        }
+        response = await self._ask(name, apis.OFFSET_DELETE, request, lambda it: it, deadline)
+        for topic in response["topics"]:
+            for row in topic["partitions"]:
+                if row["error_code"]:
+                    raise from_kafka(row["error_code"], f"group {name!r}, {topic['name']}-{row['partition_index']}")
+
+    async def _ask(
+        self,
+        name: str,
+        api_key: ApiKey[RequestT, ResponseT],
+        body: RequestT,
+        row_of: Callable[[ResponseT], RowT],
+        deadline: float,
+        doubts: list[ClientError] | None = None,
+    ) -> RowT:
+        """Query the coordinator, with retries. Returns the part of the response that `row_of` selects.
+        `doubts` collects retried errors."""
+        if not name:
+            raise InvalidGroup("the group id must not be empty")
+        coordinator = NonMemberCoordinator(self._cluster, name)
+
+        async def ask() -> RowT:
+            try:
+                response = await coordinator.call("main", api_key, body, self._cluster.timeout(deadline))
+                row = row_of(response)
+                if code := row["error_code"]:
+                    is_hidden = code == TOPIC_AUTHORIZATION_FAILED
+                    coordinator.refused(code, " reads a topic that this user may not describe" if is_hidden else "")
+                return row
+            except ClientError as failed:
+                if failed.retriable and doubts is not None:
+                    doubts.append(failed)
+                raise
+
+        found = await self._cluster.retried(f"describing group {name!r}", ask, deadline)
+        coordinator.close()
+        return found
+
+
+def _assignment(kind: str, data: Any) -> list[TopicPartition]:
+    """The partitions of a member; none if it is not a consumer."""
+    try:
+        return decode_assignment(data) if kind == "consumer" else []
+    except DecodeError:
+        return []
+
+
+# Groups whose coordinator assigns, as seen from outside:
+# consumers of KIP-848, share groups (KIP-932) and Kafka Streams (KIP-1071).
+#
+# Each kind has a description and a heartbeat of its own. They have most fields in common.
+
+
+@fields_in_help
+@unpacked_as(5)
+class MemberInfo(NamedTuple):
+    """One member."""
+
+    id: str
+    """The name that the group knows it by."""
+    client_id: str
+    """The name that its program has given it."""
+    host: str
+    """The address from which it is connected."""
+    instance: str | None
+    """The instance ID of a static member; None for other members."""
+    assignment: list[TopicPartition]
+    """The partitions that it reads."""
+    epoch: int | None = None
+    """The epoch of the group that it has reached; None if the members assign."""
+    goal: list[TopicPartition] | None = None
+    """The partitions that it shall read, as the coordinator has decided;
+    None if the members decide, or if it does not say."""
+
+
+def _consumer_members(group: bodies.ConsumerGroupDescribeResponseGroups) -> list[MemberInfo]:
+    return [
+        MemberInfo(
+            each["member_id"],
+            each["client_id"],
+            each["client_host"],
+            each["instance_id"],
+            _partitions(each["assignment"]),
+            each["member_epoch"],
+            _partitions(each["target_assignment"]),
+        )
+        for each in group["members"]
+    ]
+
+
+def _share_members(group: bodies.ShareGroupDescribeResponseGroups) -> list[MemberInfo]:
+    return [
+        MemberInfo(
+            each["member_id"],
+            each["client_id"],
+            each["client_host"],
+            None,
+            _partitions(each["assignment"]),
+            each["member_epoch"],
+        )
+        for each in group["members"]
+    ]
+
+
+def _partitions(assignment: bodies.ConsumerGroupDescribeResponseAssignment) -> list[TopicPartition]:
+    rows = assignment["topic_partitions"]
+    return sorted(TopicPartition(row["topic_name"], number) for row in rows for number in row["partitions"])
+
+
+def _streams_members(group: bodies.StreamsGroupDescribeResponseGroups) -> list[MemberInfo]:
+    """The members of a streams group, each with the partitions that its active tasks read."""
+    parts = group["topology"]["subtopologies"] if group["topology"] else None
+    sources = {
+        part["subtopology_id"]: [*part["source_topics"], *(each["name"] for each in part["repartition_source_topics"])]
+        for part in parts or ()
+    }
+
+    def partitions(assignment: bodies.StreamsGroupDescribeResponseAssignment) -> list[TopicPartition]:
+        return sorted(
+            TopicPartition(topic, number)
+            for row in assignment["active_tasks"]
+            for topic in sources.get(row["subtopology_id"], ())
+            for number in row["partitions"]
+        )
+
+    return [
+        MemberInfo(
+            each["member_id"],
+            each["client_id"],
+            each["client_host"],
+            each["instance_id"],
+            partitions(each["assignment"]),
+            each["member_epoch"],
+            partitions(each["target_assignment"]),
+        )
+        for each in group["members"]
+    ]

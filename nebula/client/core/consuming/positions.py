@@ -1,0 +1,253 @@
+"""A consumer's position in one partition: the offsets that are fetched, returned to the program, and processed."""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, NamedTuple
+
+from nebula.client.core.connections.cluster import Metadata
+from nebula.client.core.consuming.starts import Start
+from nebula.client.core.loop import HostLock
+from nebula.client.core.records.building import Message, read
+from nebula.errors.client import ClientError, CorruptRecords, OffsetOutOfRange
+from nebula.model import InvalidBatch, TopicPartition
+from nebula.records.batch import HEADER_SIZE, read_header, valid_prefix
+
+if TYPE_CHECKING:
+    from nebula.wire import bodies
+
+NO_LIMIT = 1 << 63
+"""An offset that no record reaches."""
+
+
+class Chunk(NamedTuple):
+    """The complete batches of one fetch response."""
+
+    data: memoryview
+    end: int
+    """The offset after the last of them."""
+    aborted: list[bodies.FetchResponseAbortedTransactions]
+    """The aborted transactions that overlap them, ordered by first offset."""
+
+
+def measure_whole_batches(data: memoryview) -> tuple[int, int]:
+    """How many bytes the whole batches take, and the offset after them; (0, -1) if there is none.
+    Brokers may cut off the last batch.
+
+    They end before a corrupt batch.
+    The next fetch begins with it, and then the broker notices: see `nebula.storage.chain`.
+
+    :raises InvalidBatch: the first batch is corrupt.
+    """
+    last, at = valid_prefix(data)
+    if len(data) - at >= HEADER_SIZE and read_header(data, at).size <= len(data) and not at:
+        raise InvalidBatch("its checksum is wrong")
+    return at, read_header(data, last).end_offset if at else -1
+
+
+class ReadPosition:
+    """The state of reading one partition. Its offsets only grow, except with `seek`, which begins a new token."""
+
+    __slots__ = (
+        "_at",
+        "_chunks",
+        "_is_undecodable",
+        "_records",
+        "again",
+        "base",
+        "done",
+        "error",
+        "failures",
+        "fetch_at",
+        "fetching",
+        "given",
+        "handed",
+        "held",
+        "high",
+        "is_drained",
+        "is_recreated",
+        "limit",
+        "lock",
+        "low",
+        "not_before",
+        "paused",
+        "source",
+        "start",
+        "stop",
+        "taken",
+        "token",
+        "tp",
+        "tries",
+    )  # fmt: skip
+    record_class = Message
+
+    def __init__(self, tp: TopicPartition, start: Start, lock: HostLock) -> None:
+        self.tp = tp
+        self.start: Start = start
+        self.fetch_at = _known(start)
+        """The next offset to fetch; -1 until the start is known as a number."""
+        self.stop: int | None = None
+        """Records from this offset on are not given to the program."""
+        self.handed = self.fetch_at
+        """The offset after the last record that the program has got. `commit()` commits it."""
+        self.done = self.fetch_at
+        """The offset after the last record that the program has processed. Auto-commit commits it."""
+        self.base = self.fetch_at
+        """The offset at which reading began or, after a commit, the committed offset.
+        Reading resumes here after an aborted transaction."""
+        self.taken = self.fetch_at
+        """The offset after the last record that `take` returned.
+        It is ahead of `handed` while an iterator still goes through them."""
+        self.given: Message | None = None
+        """The record that an iterator has given to the program last, while the program works on it."""
+        self.tries = 0
+        """How often the program has failed with that record."""
+        self.again = False
+        """The iterator shall give it once more."""
+        self.token = 0
+        """Grows with every seek, and when a rebalance takes the partition away.
+        Records fetched under an older token are dropped."""
+        self.limit = NO_LIMIT
+        """An iterator gives the program no records from this offset on, because they go to other members."""
+        self.lock = lock
+        """Makes an iterator's check of `limit` and its change of `handed` one step:
+        it may run in another thread than the core."""
+        self.source: tuple[str | None, bytes] | None = None
+        """The IDs of the cluster and of the topic that the offsets belong to.
+        None before the first fetch, and before Kafka 3.1."""
+        self.is_recreated = False
+        """Whether another topic has that topic's name now."""
+        self.is_drained = False
+        """Whether the latest fetch has shown that no further records wait."""
+        self.paused = False
+        self.fetching = False
+        self.error: ClientError | None = None
+        """The next poll raises it. Nothing is fetched before."""
+        self.high = -1
+        self.low = -1
+        self.held = 0
+        """Bytes that are fetched and not yet decoded."""
+        self.not_before = 0.0
+        self.failures = 0
+        self._chunks: deque[Chunk] = deque()
+        self._records: list[Message] = []
+        self._at = 0
+        self._is_undecodable = False
+        """Whether the next response has turned out to be corrupt."""
+
+    def seek(self, start: Start) -> None:
+        """Continue from another offset. Fetched records are dropped."""
+        self.token += 1
+        self._chunks.clear()
+        self._records, self._at, self.held, self._is_undecodable = [], 0, 0, False
+        self.start = start
+        self.fetch_at = self.handed = self.done = self.taken = self.base = _known(start)
+        self.error, self.failures, self.not_before, self.is_drained = None, 0, 0.0, False
+        if self.fetch_at <= 0:  # this start means the same in any topic
+            self.forget_source()
+
+    def forget_source(self) -> None:
+        """Let the offsets refer to the topic that has the name now."""
+        self.source, self.is_recreated = None, False
+
+    def topic_id(self, metadata: Metadata) -> bytes:
+        """The ID to use in requests; empty if topics have none.
+        A mirror that has taken over has other IDs, but the same offsets."""
+        if self.source is not None and self.source[0] == metadata.cluster_id:
+            return self.source[1]
+        return metadata.topic_id(self.tp.topic)
+
+    def revoke(self) -> None:
+        """Give the program no more records. It may still finish those that it has."""
+        with self.lock:
+            self.limit = 0
+
+    def resolved(self, offset: int) -> None:
+        """Set the offset that a start given by name or time stands for."""
+        self.fetch_at = self.handed = self.done = self.taken = self.base = offset
+
+    def fetched(self, data: memoryview, aborted: list[bodies.FetchResponseAbortedTransactions]) -> bool:
+        """Add the records of a response. Return whether it had any whole batches."""
+        size, end = measure_whole_batches(data)
+        if not size:
+            return False
+        self._chunks.append(Chunk(data[:size], end, aborted))
+        self.held += size
+        self.fetch_at = max(end, self.fetch_at)
+        return True
+
+    @property
+    def lag(self) -> int:
+        """How many records lie between `handed` and the partition's end, as of the last fetch;
+        -1 until both are known."""
+        return max(0, self.high - self.handed) if self.high >= 0 and self.handed >= 0 else -1
+
+    @property
+    def past_end(self) -> bool:
+        """Whether the partition was found to end before this position, or its topic was created again."""
+        return self.is_recreated or (isinstance(self.error, OffsetOutOfRange) and 0 <= self.error.high < self.fetch_at)
+
+    @property
+    def at_stop(self) -> bool:
+        """Whether the program has received all records before `stop`."""
+        return self.stop is not None and self.fetch_at >= 0 and self.handed >= self.stop
+
+    @property
+    def has_records(self) -> bool:
+        return not self.paused and self.limit > 0 and (bool(self._chunks) or self._at < len(self._records))
+
+    @property
+    def has_reached_error(self) -> bool:
+        """Whether the partition has an error, and no records before it."""
+        return self.error is not None and (self._is_undecodable or not self.has_records)
+
+    def take(self, max_records: int, mark: bool) -> list[Message]:
+        """Return up to `max_records` records; they are decoded one response at a time.
+        `mark` counts them as delivered to the program.
+
+        :raises CorruptRecords: the next response is corrupt.
+            It stays the next one until a seek, so no position passes its records.
+        """
+        while self._at >= len(self._records) and self._chunks:
+            self._decode(self._chunks[0])
+            self.held -= len(self._chunks.popleft().data)
+        taken = self._records[self._at : self._at + max_records]
+        self._at += len(taken)
+        if taken:
+            self.taken = taken[-1].offset + 1
+            if mark:
+                self.handed = self.taken
+        return taken
+
+    def take_back(self) -> None:
+        """Take back the records of an iterator that the program has abandoned, so that `take` returns them again."""
+        while self.taken > self.handed and self._at and self._records[self._at - 1].offset >= self.handed:
+            self._at -= 1
+        self.taken = self.handed
+
+    def settle(self) -> None:
+        """If no fetched records are left, move the position to the next offset to fetch:
+        control batches may lie between."""
+        if not self._chunks and self._at >= len(self._records) and self.taken <= self.handed < self.fetch_at:
+            reached = self.fetch_at if self.stop is None else min(self.fetch_at, self.stop)
+            if self.base == self.handed:  # there is no record between
+                self.base = reached
+            if self.done == self.handed:  # else the program still works on the last records
+                self.done = reached
+            self.handed = self.taken = reached
+
+    def _decode(self, chunk: Chunk) -> None:
+        try:
+            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted, self.record_class)
+        except InvalidBatch as bad:
+            self._is_undecodable = True
+            raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {bad}") from bad
+        self._is_undecodable = False
+        if self.stop is not None and chunk.end > self.stop:
+            self._records = [record for record in self._records if record.offset < self.stop]
+        self._at = 0
+
+
+def _known(start: Start) -> int:
+    """The offset, if `start` is one; otherwise -1."""
+    return start if isinstance(start, int) and start >= 0 else -1

@@ -1,0 +1,1 @@
+"""The records that workers and Celery handle, from their fetch to their commit or acknowledgement."""

@@ -1,0 +1,1 @@
+"""The jobs of a worker on a queue."""

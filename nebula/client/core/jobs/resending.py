@@ -1,0 +1,333 @@
+"""Sends dead letters back to their topics.
+
+The records and the progress of the group TOPIC-resent are committed in transactions with the ID TOPIC-resent.
+So a resend that fails or is interrupted repeats no record, and a second resend fences the first.
+
+Consumers with read_uncommitted see aborted records too, so a letter that a topic refuses must not abort others again
+and again. The first letter for each topic therefore has a transaction of its own, and so has each letter
+after a refusal.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+from nebula.client.core.administration.acls import AclFilter
+from nebula.client.core.client import Consume, Core
+from nebula.client.core.consuming.consumer import Consumer
+from nebula.client.core.consuming.offsets import fetch_batches
+from nebula.client.core.consuming.positions import measure_whole_batches
+from nebula.client.core.jobs.dead_letters import Resent
+from nebula.client.core.membership.commits import NOBODY, CommittedOffset, NonMemberCoordinator, fetch_committed
+from nebula.client.core.producing.transactions import ABORT_S, ClientTransactions
+from nebula.client.core.records.building import Message, read
+from nebula.errors.client import (
+    AuthorizationDisabled,
+    CancelledByCaller,
+    ClientClosed,
+    ClientError,
+    NoSuchTopic,
+    NotAuthorised,
+    OffsetOutOfRange,
+    ProducerFenced,
+    TimedOut,
+    TransactionUnknown,
+)
+from nebula.model import TopicPartition
+from nebula.records.letters import (
+    MAX_CLOCK_SKEW_MS,
+    LetterOrigin,
+    TopicRule,
+    WriterAccess,
+    access_of_writers,
+    origin_of,
+    resend_group,
+    untrusted_text,
+)
+from nebula.records.resends import ResendProgress
+from nebula.records.retries import resent_job_headers, retry_topic
+from nebula.records.schedules import target_of
+
+MAX_RECORDS_IN_FLIGHT = 500
+"""Dead letters that are sent back together."""
+MAX_KEPT_BATCHES = 100
+"""The origins whose last batch is kept in memory."""
+
+
+class ReturningLetter(NamedTuple):
+    """A record of the dead letter topic, and what is published for it."""
+
+    letter: Message
+    topic: str | None = None
+    """None: it is no dead letter, or its job is gone."""
+    row: tuple[Any, ...] = ()
+
+
+class NoMember(NamedTuple):
+    """The identity in a commit from outside the group."""
+
+    generation: int = NOBODY[0]
+    member: str = NOBODY[1]
+    instance: str | None = None
+
+
+@dataclass
+class ResendOffsets:
+    """The offsets that one transaction commits."""
+
+    coordinator: NonMemberCoordinator
+    offsets: dict[TopicPartition, CommittedOffset]
+    membership = NoMember()
+
+    def uncommitted_offsets(self) -> dict[TopicPartition, CommittedOffset]:
+        return self.offsets
+
+    def note_committed(self, _offsets: object = None) -> None:
+        """Do nothing: the resend keeps no state about a transaction."""
+
+    rewind = start_over = note_committed
+
+
+class Resend:
+    """One resend of a dead letter topic."""
+
+    def __init__(
+        self,
+        core: Core,
+        topic: str,
+        seconds: float,
+        allowed: Iterable[str],
+        to: str | None = None,
+        group: str | None = None,
+    ) -> None:
+        """:param seconds: the timeout of each step.
+
+        :param allowed: the topics for which the letters' writers are not checked.
+        :param to: the topic that gets all records, instead of their origins.
+        :param group: the only group whose letters are sent.
+        """
+        self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
+        self._group = group
+        self._queue: str | None = None
+        """That group, if it gets the records through its retry topic."""
+        self._progress = defaultdict[TopicPartition, ResendProgress](lambda: ResendProgress(group=group))
+        self._coordinator = NonMemberCoordinator(core.cluster, resend_group(topic))
+        self._writer = core
+        """Publishes the records. It is a core of its own, except in a dry run."""
+        self._access = dict.fromkeys(allowed, WriterAccess.WRITE)
+        self._sent = Counter[str | None]()
+        self._is_careful = False
+        """Whether each letter is sent alone."""
+        self._batches: dict[TopicPartition, dict[int, Message]] = {}
+        """The records of the last batch that was read of each origin, by offset. The oldest origin is first."""
+
+    @property
+    def _deadline(self) -> float:
+        return self._core.loop.now + self._seconds
+
+    async def run(self, dry: bool) -> Resent:
+        """Send the letters from the group's offsets to the present end. :param dry: only count them."""
+        if self._to is not None:  # a mistyped name must not create a topic that no group reads
+            await self._core.cluster.topic(self._to, self._deadline)
+        elif self._group:
+            reads = await self._core.groups.offsets(self._group, self._deadline)
+            if TopicPartition(retry_topic(self._group), 0) in reads:
+                self._queue, self._to = self._group, retry_topic(self._group)
+        reader = await self._core.consumer([self._topic], self._deadline, Consume(end="latest", reset="earliest"))
+        try:
+            reader.pause(())
+            if not dry:
+                await self._open_writer()
+            committed = await fetch_committed(self._coordinator, list(reader.positions), self._deadline, not dry)
+            for tp, each in committed.items():
+                if each.offset >= 0:
+                    self._progress[tp] = ResendProgress(*each, self._group)
+                    reader.seek(tp, self._progress[tp].start)
+            reader.pause((), False)
+            while not reader.at_end:
+                await self._next_letters(reader, dry)
+            if self._sent and not dry and (transactions := self._writer.producer.transactions) is not None:
+                await self._wait_until_readable(transactions)
+        finally:
+            reader.close()
+            if self._writer is not self._core:
+                self._writer.close()
+        left = self._sent.pop(None, 0)
+        return Resent({str(topic): count for topic, count in self._sent.items()}, left)
+
+    async def _open_writer(self) -> None:
+        """Take the transactional ID over, before the group's offsets are read.
+        Without it, publish outside transactions."""
+        name = self._coordinator.group
+        settings = replace(self._core.settings, acks=-1, idempotence=True, transactional_id=name)
+        self._writer = self._core.sibling(settings)
+        transactions = self._writer.producer.transactions
+        assert transactions is not None
+        try:
+            await transactions.begin(self._deadline)
+            await transactions.commit(self._writer.publisher, None, self._deadline)
+        except (CancelledByCaller, ClientClosed):
+            raise
+        except ClientError as failed:
+            self._core.cluster.environment.warn(
+                f"resending {self._topic} without transactions, so an interruption or a second resend can repeat "
+                f"records: {failed}"
+            )
+            self._writer.close()
+            self._writer = self._core.sibling(
+                replace(settings, idempotence=self._core.settings.idempotence, transactional_id=None)
+            )
+
+    async def _wait_until_readable(self, transactions: ClientTransactions) -> None:
+        """Wait for the last transaction's markers. Its records are committed, so an error is only a warning."""
+        try:
+            await transactions.wait_for_markers(self._deadline)
+        except (CancelledByCaller, ClientClosed):
+            raise
+        except ClientError as failed:
+            self._core.cluster.environment.warn(
+                f"the dead letters of {self._topic} are resent, but may not be readable yet: {failed}"
+            )
+
+    async def _next_letters(self, reader: Consumer, dry: bool) -> None:
+        letters = await reader.records(MAX_RECORDS_IN_FLIGHT, self._seconds)
+        if not letters and not reader.at_end:
+            raise reader.outage.error or TimedOut(f"no record of {self._topic} arrived within {self._seconds:g} s")
+        returning: list[ReturningLetter] = []
+        ends = {tp: each.handed for tp, each in reader.positions.items() if each.handed >= 0}
+        refusal = None
+        try:
+            for letter in letters:
+                if self._progress[TopicPartition(letter.topic, letter.partition)].select(letter.offset, letter.headers):
+                    returning.append(self._redirected(await self._returning(letter)))
+        except NotAuthorised as error:
+            refusal, ends = error, {}
+        if dry:
+            self._sent.update(each.topic for each in returning)
+        elif (transactions := self._writer.producer.transactions) is None:
+            await self._send_one_by_one(returning, ends)
+        else:
+            await self._send_in_transactions(transactions, returning, ends)
+        if refusal is not None:
+            raise refusal
+
+    # Publishing.
+
+    def _commits(self, ends: Mapping[TopicPartition, int]) -> dict[TopicPartition, CommittedOffset]:
+        return {tp: CommittedOffset(*self._progress[tp].to_commit(end)) for tp, end in ends.items()}
+
+    async def _send_in_transactions(
+        self, transactions: ClientTransactions, letters: list[ReturningLetter], ends: Mapping[TopicPartition, int]
+    ) -> None:
+        """:param ends: the offsets to commit with the last letter."""
+        while letters or ends:
+            known = (at for at, each in enumerate(letters) if each.topic and each.topic not in self._sent)
+            count = 1 if self._is_careful else max(1, next(known, len(letters)))
+            part, rest = letters[:count], letters[count:]
+            offsets = ResendOffsets(
+                self._coordinator, self._commits(_offsets_after(part) | ({} if rest else dict(ends)))
+            )
+            await transactions.begin(self._deadline)
+            try:
+                await self._publish(part)
+            except ClientError as failed:
+                await transactions.abort(self._writer.publisher, None, self._core.loop.now + ABORT_S)
+                if len(part) == 1 or failed.retriable or isinstance(failed, ProducerFenced | TransactionUnknown):
+                    raise
+                self._is_careful = True
+                continue
+            await transactions.commit(self._writer.publisher, offsets, self._deadline)
+            self._sent.update(each.topic for each in part)
+            letters, ends = rest, ends if rest else {}
+
+    async def _send_one_by_one(self, letters: list[ReturningLetter], ends: Mapping[TopicPartition, int]) -> None:
+        done: dict[TopicPartition, int] = {}
+        try:
+            for each in letters:
+                await self._publish([each])
+                self._sent[each.topic] += 1
+                done |= _offsets_after([each])
+            done |= ends
+        finally:
+            if done:
+                await self._core.groups.commit_offsets(self._coordinator.group, self._commits(done), self._deadline)
+
+    async def _publish(self, letters: list[ReturningLetter]) -> None:
+        """Publish the records, each to its topic and, if that still has it, to its partition."""
+        writer, by_topic = self._writer, dict[str, list[tuple[Any, ...]]]()
+        for _letter, topic, row in letters:
+            if topic is not None:
+                count = len((await writer.cluster.topic(topic, self._deadline, create=True)).leaders)
+                by_topic.setdefault(topic, []).append((*row[:3], None, row[3] if (row[3] or 0) < count else None))
+        rows = writer.producer.prepared_rows
+        for each in [writer.publisher.many(topic, rows(records), self._seconds) for topic, records in by_topic.items()]:
+            await each
+
+    # What a letter stands for.
+
+    def _redirected(self, found: ReturningLetter) -> ReturningLetter:
+        if self._to is None or found.topic is None:
+            return found
+        letter, (key, value, headers, _partition) = found.letter, found.row
+        if self._queue and (origin := origin_of(letter.key, letter.value, letter.headers)):
+            headers = resent_job_headers(origin, self._queue, letter.timestamp, headers)
+        return found._replace(topic=self._to, row=(key, value, headers, None))
+
+    async def _returning(self, letter: Message) -> ReturningLetter:
+        """:raises NotAuthorised: a writer of the dead letter topic may have made the letter up."""
+        origin = origin_of(letter.key, letter.value, letter.headers)
+        if origin is None:
+            return ReturningLetter(letter)
+        access = await self._access_to(origin.topic)
+        if access is WriterAccess.WRITE and origin.has_copy:
+            return ReturningLetter(letter, origin.topic, (origin.key, letter.value, origin.headers, origin.partition))
+        found = None if access is WriterAccess.NONE else await self._original(letter, origin)
+        if found is not None and (not origin.has_copy or (found.key, found.value) == (origin.key, letter.value)):
+            return ReturningLetter(letter, origin.topic, (found.key, found.value, found.headers, found.partition))
+        if access is not WriterAccess.NONE and not origin.has_copy:
+            return ReturningLetter(letter)
+        raise NotAuthorised(untrusted_text(letter.topic, letter.partition, letter.offset, origin.topic, access))
+
+    async def _access_to(self, target: str) -> WriterAccess:
+        if target not in self._access:
+            try:
+                self._access[target] = access_of_writers(await self._rules(self._topic), await self._rules(target))
+            except (NotAuthorised, AuthorizationDisabled):  # then only the ACLs of this user apply
+                self._access[target] = WriterAccess.WRITE
+        return self._access[target]
+
+    async def _rules(self, topic: str) -> list[TopicRule]:
+        wanted = AclFilter(kind="topic", name=target_of(topic) or topic, pattern="match")
+        acls = await self._core.acls.listed(wanted, self._deadline)
+        return [TopicRule(each.principal, each.host, each.operation, each.allow) for each in acls]
+
+    async def _original(self, letter: Message, origin: LetterOrigin) -> Message | None:
+        """The record at the letter's origin. None if it is gone."""
+        if origin.partition is None or origin.offset is None:
+            return None
+        tp = TopicPartition(origin.topic, origin.partition)
+        record = await self._record_at(tp, origin.offset)
+        if record is not None and (origin.has_copy or record.timestamp <= letter.timestamp + MAX_CLOCK_SKEW_MS):
+            return record
+        return None
+
+    async def _record_at(self, tp: TopicPartition, offset: int) -> Message | None:
+        """Read a record. Its batch is kept, because the next letters are usually from the same one."""
+        batch = self._batches.pop(tp, {})
+        if offset not in batch:
+            try:
+                data = (await fetch_batches(self._core.cluster, tp, offset, 1, self._deadline)).data
+            except (NoSuchTopic, OffsetOutOfRange):
+                return None
+            batch = {each.offset: each for each in read(data[: measure_whole_batches(data)[0]], 0, tp)}
+        if len(self._batches) >= MAX_KEPT_BATCHES:
+            del self._batches[next(iter(self._batches))]
+        self._batches[tp] = batch
+        return batch.get(offset)
+
+
+def _offsets_after(letters: list[ReturningLetter]) -> dict[TopicPartition, int]:
+    return {TopicPartition(letter.topic, letter.partition): letter.offset + 1 for letter, _topic, _row in letters}

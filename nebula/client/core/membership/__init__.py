@@ -1,0 +1,7 @@
+"""The members of consumer groups.
+
+- `group`: what the members of all protocols do: join, send heartbeats, commit and leave.
+- `classic_group`: the protocol in which one member assigns the partitions, with `nebula.assignors`.
+- `coordinated_group`: the protocol in which the coordinator assigns them.
+- `commits`: reads and writes committed offsets.
+"""

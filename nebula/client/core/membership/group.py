@@ -1,0 +1,572 @@
+"""A consumer in a group: it joins, sends heartbeats, commits,
+and gives partitions up and takes them without the program's help.
+
+All this runs in the core, so a program that is busy with a record misses no heartbeat and causes no rebalance. When a
+rebalance takes a partition away, the program gets no more of its records. The partition moves once the program has
+finished those that it has, so that two members never work on one key. Only a program that exceeds `DRAIN_SHARE` of the
+rebalance timeout overlaps with the next member.
+
+Here is what members of both protocols do.
+`classic_group` and `coordinated_group` have what differs: how they learn what to read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any, Protocol
+
+from nebula.client.core.connections.cluster import Backoff, Cluster
+from nebula.client.core.consuming.consumer import Consumer
+from nebula.client.core.consuming.positions import ReadPosition
+from nebula.client.core.consuming.starts import Start
+from nebula.client.core.loop import Alarm, Promise
+from nebula.client.core.membership.commits import CommittedOffset, Coordinator, commit, fetch_committed
+from nebula.client.core.records.building import Message
+from nebula.errors.client import (
+    CancelledByCaller,
+    ClientClosed,
+    ClientError,
+    CommitFailed,
+    MaxPollIntervalExceeded,
+    TransactionAborted,
+)
+from nebula.model import TopicPartition
+from nebula.wire import errors
+
+LOST = frozenset(
+    {
+        errors.UNKNOWN_MEMBER_ID,
+        errors.ILLEGAL_GENERATION,
+        errors.FENCED_INSTANCE_ID,
+        errors.FENCED_MEMBER_EPOCH,
+        errors.GROUP_ID_NOT_FOUND,
+    }
+)
+"""Codes that say that a member's partitions belong to others now."""
+IDLE_COMMIT = 1.0
+"""How soon a member that waits for records commits, in seconds,
+so that a group that has read everything is not shown as behind."""
+LAST_COMMIT = 3.0
+"""The maximum seconds that a rebalance or a close waits for the last automatic commit."""
+DRAIN_SHARE = 0.75
+"""The share of the rebalance timeout for which a rebalance waits for the program.
+The rest is for the commit and for rejoining."""
+DROP_S, REST_S = 0.05, 2.0
+"""Seconds after the end of its loop until a member leaves:
+if the program has let go of it, and if it may still begin another loop."""
+RETURN_S = 10.0
+"""The maximum seconds that a loop waits for its partitions after rejoining, before its own timeout starts."""
+RebalanceListener = Callable[[list[TopicPartition], list[TopicPartition]], object]
+
+
+class MemberIdentity(Protocol):
+    """A consumer's identity in its group."""
+
+    member: str
+    generation: int
+    """The generation or, with the consumer protocol, the member's epoch. Commits name it."""
+    instance: str | None
+
+    @property
+    def joined(self) -> bool:
+        """Whether the member has joined its group."""
+
+    def forget(self) -> None:
+        """The group does not know it any more."""
+
+    async def leave(self) -> None:
+        """Leave the group. A static member is expected to come back."""
+
+
+class WorkerProgress(Protocol):
+    """A worker's knowledge of which records are finished. Its handlers do not finish them in order."""
+
+    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """The group has these commits for partitions that the member is about to read."""
+
+    def follow_positions(self) -> None:
+        """The member's partitions may have changed."""
+
+    def revoke(self, reads: Sequence[ReadPosition]) -> None:
+        """Start no more handlers for these partitions."""
+
+    def busy_positions(self) -> set[ReadPosition]:
+        """The partitions for which handlers are running."""
+
+    def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
+        """The commits that have changed since the last one."""
+
+    def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """The group has these commits."""
+
+
+class GroupConsumer(Consumer):
+    """A consumer whose partitions are assigned by a group."""
+
+    waits_for_group_kind = True
+    """Whether a member whose group is of another kind warns and keeps trying to join, instead of failing."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        name: str,
+        coordinator: Coordinator,
+        membership: MemberIdentity,
+        *,
+        start: Start = "earliest",
+        reset: Start | None = None,
+        auto_commit: bool = True,
+        commit_on_close: bool | None = None,
+        listener: RebalanceListener | None = None,
+        end_earlier: Callable[[float], Awaitable[None]] | None = None,
+    ) -> None:
+        """`start` is for partitions without a committed offset;
+        `listener(assigned, revoked)` is called in the core's thread."""
+        super().__init__(cluster, name)
+        self.coordinator = coordinator
+        self._name = f"group {coordinator.group}"
+        self.membership = membership
+        self.rebalances = 0
+        """How many rebalances this member has been through."""
+        self.worker: WorkerProgress | None = None
+        """Decides what is committed, if a worker reads this consumer."""
+        self._start = start
+        self._reset = reset
+        self._auto_commit = auto_commit
+        self.commit_on_close = commit_on_close
+        self._listener = listener
+        self._end_earlier = end_earlier
+        """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
+        self._stable = False
+        self._beat_at = 0.0
+        """The time of the coordinator's last response."""
+        self._commit_at = 0.0
+        self._idle = False
+        """A commit is due because the program waits for records."""
+        self._committed: dict[TopicPartition, int] = {}
+        self._taken_away = False
+        """A partition went to another member while the program had records of it that were not committed."""
+        self._transactional = False
+        """Transactions commit the offsets."""
+        self._in_transaction = False
+        self._transaction_over: Promise[None] | None = None
+        """A rebalance waits for this."""
+        self._polls = False
+        self._after_loop = Alarm(self._loop, self._loop_stays_over)
+        self._rested = False
+        """Whether the consumer left the group after its loop ended, and has not read since."""
+        self._leaving: Promise[None] | None = None
+        self._backoff = Backoff(cluster.settings, cluster.environment)
+        self._task = self._loop.background(self._live())
+
+    @property
+    def stable(self) -> bool:
+        """Whether the member has joined its group, and need not join again."""
+        return self._stable
+
+    @property
+    def is_drained(self) -> bool:
+        return self._stable and super().is_drained
+
+    # The member's life.
+
+    async def _live(self) -> None:
+        """Join, send heartbeats and follow the group's assignment, until the consumer is closed."""
+        raise NotImplementedError
+
+    def _answers(self) -> None:
+        self._backoff.reset()
+        self.outage.answers(self._name)
+
+    async def _handle_error(self, failed: ClientError) -> None:
+        """React to an error: join again, or try again."""
+        if is_lost(failed):
+            self._lose()
+            self.membership.forget()
+            if type(failed).__name__ == "FencedMember":
+                self.fail(failed)
+                await self._loop.sleep(self._cluster.settings.session_timeout)
+            await self._loop.sleep(self._backoff.next())
+            return
+        if not failed.retriable:
+            self.fail(failed)
+            await self._loop.sleep(self._cluster.settings.retry_max)
+        else:
+            if self._stable and self._loop.now - self._beat_at > self._cluster.settings.session_timeout:
+                self._lose()  # by now the group has removed this member
+            self.outage.failed(self._name, failed)
+        await self._loop.sleep(self._backoff.next())
+
+    async def _commit_when_due(self) -> None:
+        now = self._loop.now
+        if self._auto_commit and now >= self._commit_at:
+            self._commit_at = now + self._cluster.settings.auto_commit_interval
+            await self._commit_done(self._cluster.settings.request_timeout)
+
+    def _idle_too_long(self) -> bool:
+        if self.came_back:
+            self.came_back, self.polled_at = False, self._loop.now
+        limit = REST_S if self._may_rest() else self._cluster.settings.max_poll_interval
+        late = self._loop.now - self.polled_at >= limit
+        return late and self.worker is None and not self._waiting and self.membership.joined
+
+    async def _give_up_slow(self) -> None:
+        """Leave the group until the program polls again."""
+        rests = self._rested = self._may_rest()
+        await self._commit_done(LAST_COMMIT)
+        await self.membership.leave()
+        self._lose()
+        if rests:
+            while self.loop_over and self.closed is None:
+                self.leave_if_dropped()
+                await self._loop.sleep(4 * DROP_S)
+            return
+        self.fail(
+            MaxPollIntervalExceeded(f"the application did not poll for {self._cluster.settings.max_poll_interval:g} s")
+        )
+        since = self.polled_at
+        while self.polled_at == since and self.closed is None:
+            await self._loop.sleep(self._cluster.settings.retry_max)
+
+    # The end of the program's loop. Other members must not wait for one that is no longer read.
+
+    def _loop_ends(self, polls: bool) -> None:
+        super()._loop_ends(polls)
+        self._polls = polls
+        self._after_loop.at(self._loop.now + DROP_S)
+
+    def _loop_stays_over(self) -> None:
+        self.leave_if_dropped()
+
+    def leave_if_dropped(self) -> Promise[None] | None:
+        """Leave permanently if the program has let go of a loop that is over. The promise is resolved after that."""
+        if self._leaving is None and self.dropped and self.loop_over:
+            self._leaving = self._loop.background(self.leave(self._cluster.settings.timeout))
+        return self._leaving
+
+    def _may_rest(self) -> bool:
+        """Whether the member can leave until the program reads again, and then continue as if it had stayed."""
+        if not self.loop_over or self.dropped:
+            return self.loop_over
+        stays = self._polls or self.membership.instance is not None or any(p.paused for p in self.positions.values())
+        return not stays and (self._auto_commit or not self._todo(done=False))
+
+    async def records(self, max_records: int, timeout: float | None, mark: bool = True) -> list[Message]:
+        """Like `Consumer.records`, except that a short timeout does not end the loop while the member
+        rejoins its group."""
+        self.loop_over, self.polled_at = False, self._loop.now
+        rested, self._rested, until = self._rested, False, self._loop.now + RETURN_S
+        while rested and not mark and not self.positions and self.closed is None and self._loop.now < until:
+            await self._loop.sleep(DROP_S)
+        return await super().records(max_records, timeout, mark)
+
+    # Rebalances.
+
+    async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
+        """Let the program finish its records of these partitions, and commit them.
+        The caller must then give the partitions up."""
+        if reads and not self._transactional:
+            await self._drain(reads)
+        await self._commit_before_rebalance(reads)
+
+    async def _commit_before_rebalance(self, reads: Sequence[ReadPosition]) -> None:
+        if reads and (self._in_transaction or (self._transactional and self._has_uncommitted(reads))):
+            await self._end_of_transaction()
+        if reads:
+            await self._commit_last(LAST_COMMIT)
+
+    async def _drain(self, reads: Sequence[ReadPosition]) -> None:
+        """Stop delivering from these partitions, and wait until the program has finished the records that it has."""
+        for each in reads:
+            each.revoke()
+        if self.worker is not None:
+            self.worker.revoke(reads)
+        patience = DRAIN_SHARE * self._cluster.settings.rebalance_timeout
+        deadline = self._loop.now + patience
+        while self.closed is None and (busy := self._busy(reads)):
+            if self._loop.now >= deadline:
+                self._cluster.environment.warn(
+                    f"{self._name} rebalances, and records of {busy[0].tp} are still being handled after "
+                    f"{patience:g} s. "
+                    "Another member may now handle them too. If handlers need that long, raise rebalance_timeout"
+                )
+                return
+            await self._loop.sleep(DROP_S)
+
+    def _busy(self, reads: Sequence[ReadPosition]) -> list[ReadPosition]:
+        """The given partitions that are still this member's, and on whose records the program is working."""
+        if self.worker is not None:
+            busy = self.worker.busy_positions()
+        else:
+            busy = set() if self.dropped or self._waiting else {each for each in reads if each.handed > each.done}
+        return [each for each in reads if each in busy and each is self.positions.get(each.tp)]
+
+    def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
+        if self._listener is not None and (assigned or revoked):
+            try:
+                self._listener(assigned, revoked)
+            except Exception as bug:
+                self._loop.on_error(bug)
+
+    async def _starts(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, Start]:
+        deadline = self._loop.now + self._cluster.settings.timeout
+        if self._end_earlier is not None:
+            await self._end_earlier(deadline)
+        found = await fetch_committed(self.coordinator, partitions, deadline)
+        if self.worker is not None:
+            self.worker.note_starts(found)
+        known = {tp: each.offset for tp, each in found.items() if each.offset >= 0}
+        self._committed.update(known)
+        return {tp: known.get(tp, self._start) for tp in partitions}
+
+    def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
+        """Read exactly these partitions.
+        Those that are already assigned keep their position; the others begin at `starts`."""
+        gone = [self.positions[tp] for tp in self.positions.keys() - set(partitions)]
+        self._taken_away = self._taken_away or self._has_uncommitted(gone)
+        self.assign({tp: starts.get(tp, self._start) for tp in partitions}, self._reset)
+        self._committed = {tp: offset for tp, offset in self._committed.items() if tp in self.positions}
+        if self.worker is not None:
+            self.worker.follow_positions()
+
+    def _lose(self) -> None:
+        """Stop reading and committing all partitions: they belong to other members now."""
+        gone = list(self.positions)
+        if gone and self.worker is not None:
+            self._cluster.environment.warn(
+                f"this worker of {self._name} has lost its partitions, so the records since its last commit are "
+                "handled again"
+            )
+        self._stable = False
+        self._take_over([], {})
+        self._notify_listener([], gone)
+
+    # Commits.
+
+    def _todo(self, done: bool) -> dict[TopicPartition, CommittedOffset]:
+        """The offsets to commit: those that have changed since the last commit."""
+        if self.worker is not None:
+            return self.worker.uncommitted()
+        todo = {}
+        for tp, each in self.positions.items():
+            if each.is_recreated or (
+                done and each.past_end
+            ):  # the next member would skip the new records before this offset
+                continue
+            offset = each.done if done else each.handed
+            if offset >= 0 and self._committed.get(tp, -1) != offset:
+                todo[tp] = CommittedOffset(offset)
+        return todo
+
+    def wait(self) -> Promise[None]:
+        """Like `Consumer.wait`. With auto_commit, the processed records are committed soon."""
+        self.commit_soon()
+        return super().wait()
+
+    def commit_soon(self) -> None:
+        """With auto_commit, commit the processed records within `IDLE_COMMIT` seconds."""
+        if self._auto_commit and not self._idle:
+            self._idle = True
+            self._loop.at(self._loop.now + IDLE_COMMIT, self._commit_idle)
+
+    def _commit_idle(self) -> None:
+        self._idle = False
+        if self._stable and self.closed is None:
+            self._loop.background(self._commit_done(self._cluster.settings.request_timeout))
+
+    async def _commit_done(self, timeout: float) -> None:
+        """Commit the processed records, with auto_commit.
+        A failure is ignored: the next commit has the same offsets."""
+        todo = self._todo(done=True) if self._auto_commit else {}
+        if todo:
+            try:
+                await self._commit(todo, self._loop.now + timeout)
+            except ClientError as failed:
+                if type(failed).__name__ in ("ClientClosed", "CancelledByCaller"):
+                    raise
+
+    async def _commit_last(self, timeout: float) -> None:
+        """Commit before partitions move.
+        A worker retries for up to `request_timeout`: without its commit, keys would lose their order."""
+        if self.worker is None:
+            await self._commit_done(timeout)
+            return
+        deadline = self._loop.now + self._cluster.settings.request_timeout
+        while (todo := self.worker.uncommitted()) and self.closed is None:
+            try:
+                await self._commit(todo, deadline)
+                return
+            except (CancelledByCaller, ClientClosed):
+                raise
+            except ClientError as failed:
+                if self._loop.now >= deadline or not failed.retriable:
+                    self._cluster.environment.warn(
+                        f"{self._name} may get finished records again: the commit failed. {failed}"
+                    )
+                    return
+            await self._loop.sleep(2 * DROP_S)
+
+    async def _commit(self, todo: Mapping[TopicPartition, CommittedOffset], deadline: float) -> None:
+        member = self.membership
+        identity = member.generation, member.member, member.instance
+        metadata = self._cluster.metadata
+        ids = {tp: self.positions[tp].topic_id(metadata) if tp in self.positions else b"" for tp in todo}
+        try:
+            await commit(self.coordinator, todo, deadline, *identity, ids=ids)
+        except ClientError as failed:
+            if self.worker is None or failed.kafka_code != errors.OFFSET_METADATA_TOO_LARGE:
+                raise
+            # The broker's limit is below Kafka's default.
+            # Without the metadata, some finished records are delivered again.
+            plain = {tp: CommittedOffset(each.offset) for tp, each in todo.items()}
+            await commit(self.coordinator, plain, deadline, *identity, ids=ids)
+        self.note_committed(todo)
+
+    def note_committed(self, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
+        """The group has these offsets."""
+        if self.worker is not None:
+            self.worker.note_committed(offsets)
+        for tp, each in offsets.items():
+            if tp in self.positions:
+                self._committed[tp] = self.positions[tp].base = each.offset
+
+    async def commit(self, deadline: float, offsets: Mapping[TopicPartition, Any] | None = None) -> None:
+        """Commit all records that the program has got, or these offsets.
+        During a rebalance this is retried while the partitions are ours.
+
+        :raises CommitFailed: the partitions belong to another member now.
+        :raises NotAssigned: `offsets` names a partition that this consumer does not read.
+        """
+        if self.closed is not None:
+            raise self.closed
+        for tp in offsets or {}:
+            self.position(tp)
+        todo = self._todo(done=False) if offsets is None else {tp: committed(each) for tp, each in offsets.items()}
+        reads = {tp: (self.positions[tp], self.positions[tp].token) for tp in todo}
+        for tp, each in todo.items():
+            self.positions[tp].done = each.offset  # otherwise auto-commit would undo this commit
+
+        async def once() -> None:
+            if any(self.positions.get(tp) is not each or each.token != token for tp, (each, token) in reads.items()):
+                raise CommitFailed("a rebalance has revoked the partitions, or a seek has changed the position")
+            if any(each.is_recreated for each, _token in reads.values()):
+                raise CommitFailed("the topic was deleted and created again")
+            if not todo:
+                return
+            member = self.membership
+            sent_as = member.member, member.generation
+            try:
+                await self._commit(todo, deadline)
+            except ClientError as failed:
+                if not is_lost(failed):
+                    raise
+                if sent_as == (member.member, member.generation):  # otherwise it has joined again meanwhile
+                    self._lose()
+                    member.forget()
+                raise CommitFailed(f"the group has removed this member ({type(failed).__name__})") from failed
+
+        await self._cluster.retried("committing offsets", once, deadline)
+
+    # Transactions.
+
+    def enter_transaction(self) -> None:
+        """Let transactions commit the offsets from now on. A rebalance waits for the end of the current one."""
+        self._auto_commit = False
+        self._transactional = self._in_transaction = True
+
+    def leave_transaction(self) -> None:
+        """The transaction is over."""
+        self._in_transaction = False
+        if self._transaction_over is not None:
+            self._transaction_over.resolve(None)
+
+    @staticmethod
+    def _has_uncommitted(positions: Iterable[ReadPosition]) -> bool:
+        """Whether the program has received records from these positions that are not committed."""
+        return any(each.handed > each.base for each in positions)
+
+    async def _end_of_transaction(self) -> None:
+        """Wait until the program has committed its records, but not so long that the group removes this member."""
+        settings, over = self._cluster.settings, self._loop.promise()
+        self._transaction_over = over
+        patience = min(settings.session_timeout, settings.rebalance_timeout) / 2
+        timer = self._loop.at(self._loop.now + patience, over.resolve, None)
+        await over
+        timer.cancel()
+
+    def uncommitted_offsets(self) -> dict[TopicPartition, CommittedOffset]:
+        """The offsets that a transaction commits: behind all that the program has got.
+
+        :raises TransactionAborted: other members read some of it again.
+        """
+        if self._taken_away:
+            raise TransactionAborted("a rebalance revoked partitions whose records are part of it")
+        return self._todo(done=False)
+
+    def rewind(self) -> None:
+        """The transaction was aborted: give its records to the program again."""
+        self._taken_away = False
+        for tp, each in self.positions.items():
+            if each.handed > each.base >= 0 and not each.is_recreated:
+                self.seek(tp, each.base)
+
+    def start_over(self) -> None:
+        """Resume at the group's committed offsets, because it is unknown whether the last commit succeeded."""
+        self._take_over([], {})
+        self._taken_away = self._stable = False
+
+    def end_normally(self, may_run: bool = False) -> None:
+        """The program closes this consumer without an exception. Apply `commit_on_close` to the records that it
+        received last.
+
+        :param may_run: whether another thread has read them, and may still be working on them.
+        """
+        last = [each for each in self.positions.values() if each.handed > each.done and not each.again]
+        if not last or not self._auto_commit or self.closed is not None:
+            return
+        # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
+        if self.commit_on_close and not self.dropped and not may_run:
+            for each in last:
+                each.done = each.handed
+        elif self.commit_on_close is not False:
+            self._cluster.environment.warn(
+                f"{self._name} will receive the last record or batch again, because it was not committed before "
+                "closing. If it is "
+                "finished, call commit() first, or use `with client.consume(…, commit_on_close=True)`. "
+                "False hides this warning"
+            )
+
+    async def leave(self, timeout: float) -> None:
+        """Commit the processed records (with auto_commit), leave the group, and close.
+
+        The record or batch that the program received last is not committed: a close does not show whether its handler
+        returned, raised, was cancelled or is still running. The next member receives it again.
+        """
+        if self.closed is not None:
+            return
+        try:
+            await self._commit_last(min(timeout, LAST_COMMIT))
+            self._task.cancel()
+            await self.membership.leave()
+        except ClientError:
+            pass  # the group will notice after the session timeout
+        finally:
+            self.close()
+
+    def close(self) -> None:
+        """Close at once, without leaving the group."""
+        super().close()
+        for each in self.positions.values():
+            each.token += 1  # a running loop ends after its current record: the fetched ones go to other members
+        self._task.cancel()
+        self.coordinator.close()
+
+
+def committed(given: Any) -> CommittedOffset:
+    """An offset to commit, from a number or from (number, text)."""
+    return CommittedOffset(*given) if isinstance(given, tuple) else CommittedOffset(given)
+
+
+def is_lost(error: ClientError) -> bool:
+    """Whether the error means that this member has lost its partitions."""
+    return error.kafka_code in LOST

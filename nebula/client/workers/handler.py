@@ -1,0 +1,186 @@
+"""One call of a program's handler: its argument, the hook around it, its context, and the wait for its result."""
+
+from __future__ import annotations
+
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from concurrent.futures import Future
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
+from contextvars import copy_context
+from dataclasses import is_dataclass
+from types import FrameType, TracebackType, coroutine
+from typing import Any
+
+from nebula.client.core.jobs.dead_letters import is_outage
+from nebula.client.core.records.building import Message
+from nebula.client.core.values import invalid_argument
+from nebula.client.host import ClientHost
+from nebula.client.serialization.instances import check_target
+from nebula.errors.client import ClientError, InvalidArgument, UndecodableRecord
+
+PLAIN_HANDLER = "a function that takes a record and does not yield"
+ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client"
+HOOK = "a function that takes a record and returns a context manager, such as one with @contextmanager"
+AttemptHook = Callable[[Message], AbstractContextManager[Any, Any] | AbstractAsyncContextManager[Any, Any]]
+"""Returns the context manager in which one attempt runs."""
+
+
+class WorkerFault(BaseException):
+    """The worker cannot handle any record as it is configured, so the error is no reason for a dead letter.
+    It is the cause. A hook that suppresses its handler's exceptions does not catch this one."""
+
+
+class Handler:
+    """A program's handler, with the decoding of its argument and the hook around each attempt."""
+
+    def __init__(
+        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], host: ClientHost, hook: Any
+    ) -> None:
+        """:raises InvalidArgument: the function cannot be a handler.
+        Otherwise each record would fail, and become a dead letter."""
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise invalid_argument("handler", function, PLAIN_HANDLER)
+        if host.blocks and inspect.iscoroutinefunction(function):
+            raise invalid_argument("handler", function, ASYNC_HANDLER)
+        self._with_record = into is not None and not _accepts(function, 1)
+        if not _accepts(function, 2 if self._with_record else 1):
+            raise invalid_argument(
+                "handler", function, f"a function of {'(record)' if into is None else '(value) or (value, record)'}"
+            )
+        if into is not None and not check_target(into):
+            raise invalid_argument(
+                "into", into, "a class, such as a dataclass or a pydantic model, or a union of classes"
+            )
+        if hook is not None and not (callable(hook) and _accepts(hook, 1)):
+            raise invalid_argument("around_attempt", hook, HOOK)
+        self._function, self._into, self._decode, self._host, self._hook = function, into, decode, host, hook
+        if into is None and (wanted := _value_class(function)):
+            raise InvalidArgument(f"the handler takes {wanted}, but would get a record: pass into={wanted}")
+
+    def call(self, record: Message) -> Coroutine[Any, Any, None]:
+        """Call the handler, within the hook, and wait for its end."""
+        return self._call(record) if self._hook is None else self._call_in_hook(record)
+
+    async def _call_in_hook(self, record: Message) -> None:
+        manager = self._hook(record)
+        if isinstance(manager, AbstractAsyncContextManager) and not self._host.blocks:
+            async with manager:
+                await self._call(record)
+        elif isinstance(manager, AbstractContextManager):
+            with manager:
+                await self._call(record)
+        else:
+            if inspect.iscoroutine(manager):
+                manager.close()
+            raise WorkerFault from invalid_argument("around_attempt", self._hook, HOOK)
+
+    async def _call(self, record: Message) -> None:
+        if self._into is None:
+            result = self._function(record)
+        else:
+            try:
+                value = await self._decode(record, self._into)
+            except ClientError as failed:
+                if isinstance(failed, UndecodableRecord) or is_outage(failed):
+                    raise
+                raise WorkerFault from failed
+            result = self._function(value, record) if self._with_record else self._function(value)
+        if result is not None:
+            await self._finish(result)
+
+    async def _finish(self, result: Any) -> None:
+        """Wait for all the work that a handler's result stands for. :raises Exception: some of it has failed."""
+        # A coroutine can return a future in turn.
+        # Some objects, such as rows of an ORM, give themselves when they are awaited.
+        while result is not None and (outcome := await self._outcome(result)) is not result:
+            result = outcome
+        # Twisted's code reports an error by returning a Failure. The other two clients do not import Twisted.
+        if (twisted := sys.modules.get("twisted.python.failure")) and isinstance(result, twisted.Failure):
+            result.raiseException()
+        for each in result if isinstance(result, list | tuple | set) else ():
+            if hasattr(each, "add_done_callback") or hasattr(each, "addBoth"):
+                await self._finish(each)
+
+    async def _outcome(self, result: Any) -> Any:
+        """Wait for a result that stands for unfinished work, and return its value.
+        Any other result is returned as it is."""
+        if inspect.isgenerator(result) or inspect.isasyncgen(result):  # a decorator has hidden that the handler yields
+            raise WorkerFault from invalid_argument("handler", self._function, PLAIN_HANDLER)
+        if not isinstance(result, Future) and not hasattr(result, "__await__"):
+            return result
+        if self._host.blocks and not isinstance(result, Future):
+            getattr(result, "close", int)()
+            raise WorkerFault from invalid_argument("handler", self._function, ASYNC_HANDLER)
+        if hasattr(result, "addBoth"):  # a Deferred gives its result only to the first of the records that share it
+            if (outcome := vars(result).get("_nebula_outcome")) is None:
+                outcome = result._nebula_outcome = []
+                result.addBoth(outcome.append)
+            await result
+            return outcome[0]
+        try:
+            return await (self._host.result_of(result) if isinstance(result, Future) else result)
+        except BaseException as error:
+            if self._host.is_foreign_cancellation(error):
+                raise RuntimeError("the handler awaited something that was cancelled") from error
+            raise
+
+
+def _value_class(function: Callable[..., Any]) -> str:
+    """The name of the dataclass or pydantic model with which a function's first parameter is annotated;
+    empty if there is none."""
+    with suppress(Exception):  # evaluating an annotation can raise anything
+        first, *_others = inspect.signature(function, eval_str=True, follow_wrapped=False).parameters.values()
+        cls = first.annotation
+        if (is_dataclass(cls) or hasattr(cls, "model_validate")) and not issubclass(Message, cls):
+            return str(cls.__name__)
+    return ""
+
+
+def _accepts(function: Callable[..., Any], arguments: int) -> bool:
+    try:
+        inspect.signature(function).bind(*[None] * arguments)
+    except TypeError:
+        return False
+    except ValueError:  # a built-in function without a signature
+        pass
+    return True
+
+
+@coroutine
+def in_new_context(steps: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    """Await a coroutine in a copy of the current context, so that the context variables that it sets end with it.
+    A task of its own would do that too, but takes an iteration of the event loop for each record."""
+    run = copy_context().run
+    awaited = run(next, steps.__await__(), steps)  # most end without waiting, and this raises no StopIteration
+    resume: Callable[[Any], Any]
+    while awaited is not steps:
+        try:
+            resume, value = steps.send, (yield awaited)
+        except GeneratorExit:
+            run(steps.close)
+            raise
+        except BaseException as error:
+            resume, value = steps.throw, error
+        try:
+            awaited = run(resume, value)
+        except StopIteration:
+            return
+
+
+def traceback_of(call: Any, thread: int | None) -> TracebackType | None:
+    """Where a coroutine waits or, if it blocks `thread`, where that is."""
+    frames: list[FrameType] = []
+    if thread is None:
+        while (frame := getattr(call, "cr_frame", None)) is not None:
+            frames.insert(0, frame)
+            call = call.cr_await
+    else:
+        frame, outermost = sys._current_frames().get(thread), call.cr_frame
+        while frame is not None and outermost not in frames[-1:]:
+            frames.append(frame)
+            frame = frame.f_back
+    traceback = None
+    for frame in frames:
+        traceback = TracebackType(traceback, frame, frame.f_lasti, frame.f_lineno or 0)
+    return traceback
