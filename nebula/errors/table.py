@@ -221,7 +221,7 @@ NEB-2112 ReplicasLost
   what: A quorum stored the record, but fewer replicas than min.insync.replicas requires, because other replicas went down.
   do: An idempotent producer retries and gets the same offset, so no action is needed. Other producers may store the record twice.
 NEB-2113 PublishOverdue
-  what: The node was too busy to accept this batch before the request timed out. The batch was not stored.
+  what: A node of release 0.6.0 or earlier was too busy to accept this batch before the request timed out. The batch was not stored.
   do: The producer retries. If the error persists, the load exceeds the capacity of the node; `nebula doctor` names the bottleneck.
 NEB-2201 PeerGone
   what: Another node did not respond to a request. It is not connected, the connection closed, or the request timed out.

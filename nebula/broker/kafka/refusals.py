@@ -33,12 +33,6 @@ from nebula.wire import errors
 log = Logger()
 
 
-class PublishOverdue(NebulaError):
-    """Back-pressure held the batch beyond the request's timeout; nothing was stored."""
-
-    code = "NEB-2113"
-
-
 CODES: dict[type[BaseException], int] = {
     # Batches and their producers.
     InvalidBatch: errors.CORRUPT_MESSAGE,
@@ -54,7 +48,6 @@ CODES: dict[type[BaseException], int] = {
     ReplicasUnreachable: errors.NOT_ENOUGH_REPLICAS,
     TopicNotWritable: errors.NOT_ENOUGH_REPLICAS,
     ReplicasLost: errors.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-    PublishOverdue: errors.REQUEST_TIMED_OUT,
     TooManyWaits: errors.REQUEST_TIMED_OUT,
     DiskFull: errors.KAFKA_STORAGE_ERROR,
     DiskFailed: errors.KAFKA_STORAGE_ERROR,

@@ -4,6 +4,15 @@ Each connection sends responses in request order (gotcha 7). A waiting request (
 delays later responses but not later requests, so produce requests are pipelined. While too many responses are pending
 or too many bytes are unsent, no request is processed (gotcha 9), not even one that was already read: a single read can
 hold hundreds of fetches of several megabytes each.
+
+A request *waits* while its connection is paused, whatever the cause: the commit budget, memory, a quota, unsent
+responses, or an earlier request that spans reactor turns. These rules hold for every cause:
+
+1. Requests are processed in the order of their arrival.
+2. No request is refused for having waited. The requests behind it would be stored before its retry.
+3. An orderly close waits behind the requests that arrived before it. Until then the connection counts as open, and its
+   responses are dropped. A paused TCP socket delays a close by itself, but TLS reads ahead.
+4. If the connection breaks, or the node closes it, all waiting and later requests are discarded together.
 """
 
 from __future__ import annotations
@@ -20,6 +29,7 @@ from typing import Any
 
 from cryptography import x509
 from twisted.internet.defer import Deferred
+from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory
 from twisted.logger import Logger
 from twisted.python.failure import Failure
@@ -35,6 +45,7 @@ from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.refusals import NO_HTTP, CloseConnection
 from nebula.broker.kafka.request_memory import RequestMemory
 from nebula.broker.kafka.response_memory import SMALL_BYTES, ResponseMemory
+from nebula.broker.network.tls import TLSProtocol
 from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
@@ -108,6 +119,10 @@ class ClientProtocol(FramedProtocol):
         """Whether the node is stopping, and processes no further requests."""
         self._later: deque[memoryview] = deque()
         """Requests that were read before the pause took hold: at most a buffer of them."""
+        self._is_discarding = False
+        """Whether the node has begun to close the connection (rule 4)."""
+        self._has_client_closed = False
+        """Whether the transport is gone, and only waiting requests keep the connection open (rule 3)."""
         self.open = False
         self.listener = 0
         self._local: tuple[str, int] | None = None
@@ -142,8 +157,32 @@ class ClientProtocol(FramedProtocol):
         self.login = self._server.begin_authentication(self)
 
     def connectionLost(self, reason: Any = None) -> None:
-        self.open = False
+        """Apply rules 3 and 4."""
+        is_orderly = self.open and not self._is_discarding and self.gate is None and self._was_closed_in_order(reason)
+        if is_orderly:
+            self.detach()  # the fast path may hold requests too
+        self.open = self._has_client_closed = is_orderly and bool(self._later or self._held)
         super().connectionLost(reason)
+        if self.open:
+            self.send_resumed()
+        else:
+            self._close()
+
+    def _was_closed_in_order(self, reason: Failure | None) -> bool:
+        if isinstance(self.transport, TLSProtocol) and self.transport.has_peer_closed:
+            return True  # the reply to its close_notify may have met a reset
+        return reason is not None and reason.check(ConnectionDone) is not None
+
+    def _discard_requests(self) -> None:
+        """Process no further request, because the node closes the connection (rule 4)."""
+        self._is_discarding = True
+        self._later.clear()
+        if self._has_client_closed:
+            self._server.reactor.callLater(0, lambda: self._close() if self.open else None)
+
+    def _close(self) -> None:
+        """Release everything that the connection holds."""
+        self.open = False
         self._server.connections.leave(self)
         self.row.clear()
         self._later.clear()
@@ -180,8 +219,10 @@ class ClientProtocol(FramedProtocol):
     def admit(self, size: int) -> bool:
         self._large = self._server.request_memory.admit(self, size)
         if not self._large:
-            self._waits = True
             self._hold()
+        elif self._waits:  # TLS has delivered the rest of the request that waited
+            self.flush_soon()
+        self._waits = not self._large
         return self._large
 
     def admitted(self) -> None:
@@ -204,7 +245,7 @@ class ClientProtocol(FramedProtocol):
     ) -> None:
         """Abort the connection of a client that holds memory without making progress."""
         self.warnings.warn(self.log, "stuck", "{peer} {why}: closing its connection", peer=self._peer(), why=why)
-        self.transport.abortConnection()
+        self.abort()
 
     def max_response_bytes(self) -> int:
         """The maximum response size: twice the largest response that the client has read.
@@ -239,6 +280,8 @@ class ClientProtocol(FramedProtocol):
             self._server.request_memory.release(self)
 
     def frame_received(self, frame: memoryview) -> None:
+        if self._is_discarding:
+            return
         if self.paused:
             self._later.append(frame)
         else:
@@ -246,7 +289,7 @@ class ClientProtocol(FramedProtocol):
 
     def frame_error(self, error: DecodeError) -> None:
         """Log the error and close the connection, discarding any later requests."""
-        self._later.clear()
+        self._discard_requests()
         if isinstance(error, UnexpectedHTTP):
             self.send([NO_HTTP])
             return self.refuse(str(error))
@@ -262,8 +305,7 @@ class ClientProtocol(FramedProtocol):
                 return self.wait_for_budget(len(frame))
             self.writable.is_fetching = False
             self._server.sockets.offer(self)
-            may_be_refused = self.refused.rows or self.account.may_be_overdue
-            single = None if may_be_refused else self._singles.read(frame)
+            single = None if self.refused.rows else self._singles.read(frame)
             if (
                 single is not None
                 and self._server.produce_shortcut is not None
@@ -300,8 +342,8 @@ class ClientProtocol(FramedProtocol):
             self._server.budget.wait(self.account, size, self.caller(self.client_id).describe(), self._budget_granted)
 
     def _budget_granted(self) -> None:
-        if self.account.credit > self._server.budget.max_request_bytes or self.account.may_be_overdue:
-            self.detach()  # only Python divides a request, or checks its timeout
+        if self.account.credit > self._server.budget.max_request_bytes:
+            self.detach()  # only Python divides a request
         if self.take_back is not None:
             self._server.sockets.grant_credit(self)
             self.resume()
@@ -356,7 +398,7 @@ class ClientProtocol(FramedProtocol):
         if unsupported.api_key != API_VERSIONS:
             text = "{peer} sent an unsupported request; closing its connection: {error}"
             self.warnings.warn(self.log, "not served", text, peer=self._peer(), error=unsupported)
-            self.transport.loseConnection()
+            self.end()
             return
         low, high = wire.SERVED[API_VERSIONS]
         served = {"api_key": API_VERSIONS, "min_version": low, "max_version": high}
@@ -396,11 +438,18 @@ class ClientProtocol(FramedProtocol):
         if not failure.check(DecodeError, CloseConnection):
             self.log.failure("request {api} v{v} failed", failure, api=request.api_key, v=request.version)
         if self.open:
-            self.transport.abortConnection()
+            self.abort()
 
     def abort(self) -> None:
         """Close the connection immediately, which is the only way to report an error with acks=0."""
-        self.transport.abortConnection()
+        self._discard_requests()
+        if self.open and not self._has_client_closed:
+            self.transport.abortConnection()
+
+    def _abort(self) -> None:
+        self._discard_requests()
+        if not self._has_client_closed:
+            super()._abort()
 
     # ── authentication ──────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -438,12 +487,13 @@ class ClientProtocol(FramedProtocol):
     def refuse(self, why: str) -> None:
         """Log the reason and close the connection. Earlier responses are still sent."""
         self.warnings.warn(self.log, "login", "{peer} {why}: closing its connection", peer=self._peer(), why=why)
-        self._later.clear()
         self.end()
 
     def end(self) -> None:
+        self._discard_requests()
         self.detach()
-        self.transport.loseConnection()
+        if not self._has_client_closed:
+            self.transport.loseConnection()
 
     def end_soon(self) -> None:
         self._server.reactor.callLater(END_SOON_S, lambda: self.end() if self.open and self.is_quiet else None)
@@ -522,7 +572,11 @@ class ClientProtocol(FramedProtocol):
             self._take(self._later.popleft())
         if self._large:
             self._release_memory()
-        if not self.paused:
+        if self.paused or not self.open:
+            return
+        if self._has_client_closed:
+            self._close()
+        else:
             self.resume()
 
 
@@ -600,7 +654,7 @@ class NodeServer(Factory):
     def close_all(self) -> None:
         """Abort all remaining connections."""
         for connection in self.connections:
-            connection.transport.abortConnection()
+            connection.abort()
 
     def shut_down_sockets(self) -> int:
         """Disconnect all clients without the event loop, on any thread, and return their number."""

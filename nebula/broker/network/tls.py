@@ -29,6 +29,12 @@ class TLSProtocol(TLSMemoryBIOProtocol):
         """Whether everything written has been sent."""
         return bool(self.transport.is_writable and not self._appSendBuffer)
 
+    @property
+    def has_peer_closed(self) -> bool:
+        """Whether the other side's close_notify has arrived."""
+        connection: Any = self._tlsConnection
+        return connection is not None and bool(connection.get_shutdown() & SSL.RECEIVED_SHUTDOWN)
+
     def endpoint(self) -> Endpoint | None:
         """Return the descriptor and the addresses of OpenSSL's objects, for the fast path;
         None if it cannot use them."""

@@ -70,7 +70,6 @@ class BudgetAccount:
         "queued_at",
         "stalled",
         "uncommitted",
-        "waited_s",
         "wanted",
     )
 
@@ -85,13 +84,6 @@ class BudgetAccount:
         self.client = ""
         self.on_granted: Callable[[], object] | None = None
         self.queued_at = self.heavy_until = -inf
-        self.waited_s = 0.0
-        """During `on_granted`: for how long the request has waited."""
-
-    @property
-    def may_be_overdue(self) -> bool:
-        """During `on_granted`: whether the request has waited so long that its timeout must be checked."""
-        return self.waited_s > MIN_STALL_S
 
 
 class ReservedBytes:
@@ -267,10 +259,8 @@ class CommitBudget:
         account.credit = max(account.wanted, self._grant_size(account))
         self.granted[account.client] += self._grant_size(account)
         on_granted, account.on_granted, account.wanted = account.on_granted, None, 0
-        account.waited_s = self._clock.seconds() - account.queued_at
         assert on_granted is not None
         on_granted()
-        account.waited_s = 0.0
 
     # ── the limit ───────────────────────────────────────────────────────────────────────────────────────────────────
 

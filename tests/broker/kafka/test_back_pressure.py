@@ -1,9 +1,11 @@
-"""Produce requests beyond the commit budget wait in order, and are refused only where waiting helps nobody."""
+"""Produce requests beyond the commit budget wait in order, however long that takes."""
 
 from __future__ import annotations
 
 import tempfile
 
+from twisted.internet.error import ConnectionDone
+from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
@@ -12,7 +14,6 @@ from nebula.model import Position
 from nebula.raft.messages import Vote
 from nebula.records.record import read_records
 from nebula.wire import errors
-from tests.broker.kafka.api_case import values
 from tests.broker.kafka.test_client_sockets import SocketCase
 from tests.broker.replicas.test_hotpath import VOTERS, Leader, batch
 from tests.support.apis import Api
@@ -135,14 +136,14 @@ class BacklogTests(SynchronousTestCase):
             self.leader.acknowledge()
         self.assertEqual((self.stored(), self.budget.waiting), ([0], 0))
 
-    def test_the_batches_of_a_large_request_share_its_timeout(self) -> None:
-        """If this failed, the rest of a request would be stored long after its client has sent it again."""
-        self.other.frame_received(self.large_request())
-        for _ in range(3):
-            self.clock.advance(5)
+    def test_a_client_closes_during_a_large_request(self) -> None:
+        """If this failed, a producer with acks=0 would lose the rest of its last request."""
+        self.other.frame_received(self.large_request(acks=0))
+        self.other.connectionLost(Failure(ConnectionDone()))
+        for _ in range(4):
+            self.leader.run()
             self.leader.acknowledge()
-        response = wire.decode_response(Api.Produce, 7, memoryview(self.other.answers[0]))[1]
-        self.assertEqual(values(response, "error_code")[:3], [0, 0, errors.REQUEST_TIMED_OUT])
+        self.assertEqual((self.stored(), self.other.open), ([0, 1, 2], False))
 
     def test_records_of_the_nodes_own_process_wait_in_order(self) -> None:
         """If this failed, an application that embeds a node would bypass the budget, or its small records would
@@ -191,25 +192,21 @@ class BacklogTests(SynchronousTestCase):
             self.leader.run()
 
     def test_no_majority_writes(self) -> None:
-        """If this failed, a partition whose followers write nothing would grow, or keep memory for ever."""
+        """If this failed, a partition whose followers write nothing would grow quickly, or keep memory for ever."""
         self.publish(self.leader.client, 0, 11)
-        self.pass_time(MAX_BEHIND_STALLED_S + 1)
-        self.assertEqual((self.leader.replica.end.offset, self.budget.waiting), (10, 0))
-        self.assertEqual(self.codes(self.leader.client), [])  # the refusal follows those that may yet be committed
-        self.leader.acknowledge()
-        self.assertEqual(self.codes(self.leader.client), [0] * 10 + [errors.REQUEST_TIMED_OUT])
+        self.pass_time(MAX_BEHIND_STALLED_S - 1)
+        self.assertEqual(self.leader.replica.end.offset, 10)
+        self.pass_time(2)
+        self.assertEqual((self.leader.replica.end.offset, self.budget.waiting), (11, 0))
 
     def test_batches_that_waited_beyond_their_timeout(self) -> None:
-        """If this failed, a batch would be stored beside its retry, or an idempotent producer's second batch without
-        its first."""
+        """If this failed, the batches behind a late one would be stored before its retry."""
         self.publish(self.leader.client, 0, 10)
-        self.leader.client = self.other
-        for sequence in (0, 1):
-            numbered = batch(bytes(MIN_BYTES), producer_id=5, producer_epoch=0, base_sequence=sequence)
-            self.leader.publish(bytes(numbered), timeout_ms=2000 + 60_000 * sequence)
+        self.publish(self.other, 10, 2, size=MIN_BYTES, timeout_ms=2000)
         self.clock.advance(3)
-        self.leader.acknowledge()
-        self.assertEqual(self.codes(self.other), [errors.REQUEST_TIMED_OUT] * 2)
+        for _ in range(3):
+            self.leader.acknowledge()
+        self.assertEqual((self.codes(self.other), self.stored()), ([0, 0], list(range(12))))
 
     def test_a_client_that_went_is_not_waited_for(self) -> None:
         """If this failed, what nobody waits for would take the room of others, and memory."""
@@ -280,13 +277,11 @@ class FastPathBudgetTests(SocketCase):
         self.assertEqual((self.heavy.answers(), self.heavy.offsets), (self.heavy.asked, sorted(self.heavy.offsets)))
 
     def test_a_request_that_waited_beyond_its_timeout(self):
-        """If this failed, the fast path would store a batch that its producer has given up and sent again."""
+        """If this failed, the requests behind a late one would be stored before its retry."""
         self.send_burst()
         self.leader.clock.advance(31)
         self.finish()
-        self.assertEqual(
-            (self.heavy.answers(), self.heavy.codes[9:11]), (self.heavy.asked, [0, errors.REQUEST_TIMED_OUT])
-        )
+        self.assertEqual((self.heavy.answers(), self.heavy.codes), (self.heavy.asked, [0] * 13))
 
     def test_requests_without_responses(self):
         """If this failed, acks=0 would bypass the budget, or use it up for ever."""

@@ -25,10 +25,10 @@ from nebula.broker.kafka.connection import Caller, NamedPartition, header_of, re
 from nebula.broker.kafka.leader_hints import LeaderHints
 from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.quotas import ClientQuotas
-from nebula.broker.kafka.refusals import CallRefused, CloseConnection, PublishOverdue, code_of, known_code
+from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of, known_code
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.replicas.appends import CommitCallback
-from nebula.broker.replicas.commit_budget import MIN_STALL_S, CommitBudget
+from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.admission import Admission, RecordsRefused, inspects_records
@@ -147,28 +147,28 @@ class ProduceApi:
         sizes = [len(part["records"] or b"") for data in body["topic_data"] for part in data["partition_data"]]
         if len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes:
             return Deferred.fromCoroutine(self._produce_each(body, version, caller))
-        return self._produce_all(_Produce(body, caller, version), caller.connection.account.waited_s)
+        return self._produce_all(_Produce(body, caller, version))
 
     async def _produce_each(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
     ) -> bodies.ProduceResponse | None:
         """Handle each batch as a request of its own, when the commit budget admits it.
-        The batches share the request's timeout, and those of one reactor turn share `MAX_INSPECTED_RECORDS`."""
+        The batches of one reactor turn share `MAX_INSPECTED_RECORDS`."""
         response: bodies.ProduceResponse = {"responses": [], "throttle_time_ms": 0}
         account, outcomes = caller.connection.account, []
-        waited_s, looked_at = account.waited_s, 0
+        looked_at = 0
         with requests_paused(caller.connection):
             for data in body["topic_data"]:
                 rows: list[bodies.ProduceResponsePartitionResponses] = []
                 response["responses"].append(_topic_row(data, rows))
                 for part in data["partition_data"]:
                     size = len(part["records"] or b"")
-                    while not _is_overdue(body, waited_s) and not self.budget.admits(account, size):
+                    while not self.budget.admits(account, size):
                         await self._wait_for_budget(caller, size)
-                        waited_s, looked_at = waited_s + account.waited_s, 0
+                        looked_at = 0
                     single: bodies.ProduceRequest = {**body, "topic_data": [{**data, "partition_data": [part]}]}
                     call = _Produce(single, caller, version, looked_at)
-                    outcomes.append((rows, self._produce_all(call, waited_s)))
+                    outcomes.append((rows, self._produce_all(call)))
                     looked_at = call.looked_at
         for rows, outcome in outcomes:
             if (result := await outcome if isinstance(outcome, Deferred) else outcome) is not None:
@@ -187,14 +187,11 @@ class ProduceApi:
         await granted
         connection.at_close.discard(closed)
 
-    def _produce_all(
-        self, call: _Produce, waited_s: float
-    ) -> bodies.ProduceResponse | Deferred[bodies.ProduceResponse] | None:
-        """Append all batches of a request, which has waited for the commit budget for `waited_s`."""
+    def _produce_all(self, call: _Produce) -> bodies.ProduceResponse | Deferred[bodies.ProduceResponse] | None:
+        """Append all batches of a request."""
         body, caller, version, responses = call.body, call.caller, call.version, call.response["responses"]
         refused = caller.connection.refused
         account, nbytes = caller.connection.account, 0
-        is_overdue = _is_overdue(body, waited_s)
         for data in body["topic_data"]:
             name, topic_id = data.get("name", ""), data.get("topic_id", b"")
             topic = self.cluster.topic(name, topic_id)
@@ -210,8 +207,6 @@ class ProduceApi:
                         raise CallRefused(errors.UNKNOWN_TOPIC_ID)
                     if body["acks"] not in ACKS:
                         raise CallRefused(errors.INVALID_REQUIRED_ACKS)
-                    if is_overdue:  # its client has probably sent it again
-                        raise PublishOverdue("the node could not accept the batch within the request's timeout")
                     self._append(topic, name, part, row, version, call)
                     nbytes += len(part["records"] or b"")
                 except NebulaError as error:
@@ -366,10 +361,6 @@ def validate_produced_batch(
     if header.codec == ZSTD and version < ZSTD_SINCE:  # gotcha 18
         raise RefusedBatch("unsupported_codec", "zstd requires Produce v7 or later")
     return header
-
-
-def _is_overdue(body: bodies.ProduceRequest, waited_s: float) -> bool:
-    return body["acks"] != 0 and waited_s > max(MIN_STALL_S, body["timeout_ms"] / 1000)
 
 
 def _topic_row(
