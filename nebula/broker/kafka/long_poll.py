@@ -86,7 +86,7 @@ class LongPoll(Generic[A]):
 
     def _expire(self) -> None:
         self._timer = None
-        self._try_attempt()
+        self._turns.short_calls.call(self._try_attempt)
 
     def _try_attempt(self) -> None:
         last = self._timer is None

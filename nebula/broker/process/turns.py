@@ -3,6 +3,10 @@
 Work is done once per iteration, not once per message (hot path rule 1): everything read in one iteration becomes one
 write, one sync round and one burst of responses.
 
+A turn is bounded by time, whatever arrives at once. Work that comes in many short pieces is done at once until the turn
+is full (`is_turn_full`). The rest waits in a `SlicedQueue`, or in its socket (`epoll.py`). Each queue, and each class
+of sockets, then gets one time slice per turn, so that a burst delays only work of its own kind.
+
 Long responses share one queue (`Turns`), and one of them gets a slice per iteration. If each got a slice in every
 iteration, a hundred reconnecting clients would block the reactor for a hundred slices. The node's own jobs run one at a
 time, and need only `pause`.
@@ -28,8 +32,8 @@ from nebula.broker.process.clock import Clock, pause
 T = TypeVar("T")
 MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
-REQUESTS_PER_TURN = 64
-"""Waiting requests completed per reactor turn, at about 0.25 ms each. One record may wake thousands."""
+TIME_SLICE_S = 0.003
+"""The time that one kind of work gets in a turn. A turn's own overhead is a few per cent of it."""
 BUSY_TURN_S = 0.0005
 """The length from which a turn takes no work that can wait."""
 OVERDUE_S, MAX_POSTPONED_S = 0.004, 0.03
@@ -87,6 +91,61 @@ def turn_seconds(clock: Clock) -> float:
     """Return the length of the current turn so far; 0 if the reactor does not measure it, as in simulations."""
     measure = getattr(clock, "turn_seconds", None)
     return measure() if measure is not None else 0.0
+
+
+def is_turn_full(clock: Clock) -> bool:
+    """Return whether further work of this turn has to wait in a `SlicedQueue`."""
+    return turn_seconds(clock) > TIME_SLICE_S
+
+
+class SlicedQueue:
+    """Short calls that are made in order at the end of this turn and of the next ones, for one time slice in each.
+    Its users bound its length, usually to one call per connection or request."""
+
+    log = Logger()
+
+    def __init__(self, clock: Clock) -> None:
+        self.clock = clock
+        self._calls: deque[Callable[[], object]] = deque()
+        self._is_scheduled = False
+        self._slice_ends_at = inf
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def add(self, call: Callable[[], object]) -> None:
+        self._calls.append(call)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            at_turn_end(self.clock, self._run_slice)
+
+    def call(self, call: Callable[[], object]) -> None:
+        """Make the call at once if the turn has time for it and no other waits."""
+        if self._calls or self.must_wait():
+            self.add(call)
+        else:
+            call()
+
+    def must_wait(self) -> bool:
+        """Return whether the caller's next piece of work has to wait in this queue:
+        in one of its calls at the end of the slice, and elsewhere once the turn is full."""
+        return is_turn_full(self.clock) if self._slice_ends_at == inf else self.clock.seconds() >= self._slice_ends_at
+
+    def _run_slice(self) -> None:
+        self._slice_ends_at = self.clock.seconds() + TIME_SLICE_S
+        for _ in range(len(self._calls)):  # calls that add calls must not keep the turn from ending
+            try:
+                self._calls.popleft()()
+            except Exception:
+                self.log.failure("a call that waited for its time slice has failed")
+            if self.must_wait():
+                break
+        is_used_up, self._slice_ends_at = self.must_wait(), inf
+        self._is_scheduled = bool(self._calls)
+        if self._calls and is_used_up:
+            self.clock.callLater(0, at_turn_end, self.clock, self._run_slice)
+        elif self._calls:
+            at_turn_end(self.clock, self._run_slice)
 
 
 class PostponedTasks:
@@ -160,11 +219,11 @@ class Turns:
     """A node's queue of long-running work.
     It has at most one entry per request in flight, which is bounded per connection."""
 
-    log = Logger()
-
     def __init__(self, clock: Clock) -> None:
         self.clock = clock
-        self._soon: deque[Callable[[], None]] = deque()
+        self.short_calls = SlicedQueue(clock)
+        """The attempts of waiting requests, of which one record may wake thousands."""
+        self.soon = self.short_calls.add
         self._line: deque[Deferred[None]] = deque()
         self._due: float | None = None
         """Since when the first in line has been waiting for a turn."""
@@ -175,22 +234,6 @@ class Turns:
         self._line.append(waiter)
         self._next_turn()
         return waiter
-
-    def soon(self, call: Callable[[], None]) -> None:
-        """Make a short call at the end of this turn or, if there are many, in one of the next."""
-        self._soon.append(call)
-        if len(self._soon) == 1:
-            at_turn_end(self.clock, self._some)
-
-    def _some(self) -> None:
-        calls = [self._soon.popleft() for _ in range(min(len(self._soon), REQUESTS_PER_TURN))]
-        if self._soon:
-            self.clock.callLater(0, at_turn_end, self.clock, self._some)
-        for call in calls:
-            try:
-                call()
-            except Exception:
-                self.log.failure("responding to a waiting request failed")
 
     def _next_turn(self) -> None:
         if self._due is None:

@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.long_poll import MAX_WAIT_MS, LongPoll
-from nebula.broker.process.turns import REQUESTS_PER_TURN, Turns
+from nebula.broker.process.turns import TIME_SLICE_S, Turns
 from tests.support.simulator.broker import TurnClock
 
 TIER = "quick"
@@ -52,15 +52,21 @@ class LongPollTests(SynchronousTestCase):
         """If this failed, one record for thousands of waiting consumers would stop the node for a second,
         or miss some of them."""
         turns, partition, answers = Turns(self.clock), Counter(), []
-        for _ in range(REQUESTS_PER_TURN * 2 + 1):
-            LongPoll(turns, self.connection, lambda _last: (1, True), int).wait([partition], 500).addCallback(
-                answers.append
-            )
-        partition.add()
-        for answered in (REQUESTS_PER_TURN, REQUESTS_PER_TURN * 2, REQUESTS_PER_TURN * 2 + 1):
-            self.end_turn()
-            self.assertEqual(len(answers), answered)
-            self.clock.advance(0)
+
+        def attempt(_last):
+            self.clock.rightNow += TIME_SLICE_S / 3.5
+            return 1, True
+
+        self.clock.turn_seconds = lambda: 2 * TIME_SLICE_S
+        for is_woken in (True, False):
+            answers.clear()
+            for _ in range(9):
+                LongPoll(turns, self.connection, attempt, int).wait([partition], 500).addCallback(answers.append)
+            partition.add() if is_woken else self.clock.advance(0.5)
+            for answered in (4, 8, 9):
+                self.end_turn()
+                self.assertEqual(len(answers), answered)
+                self.clock.advance(0)
 
     def end_turn(self) -> None:
         while self.turns:

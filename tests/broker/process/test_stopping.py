@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.jobs import JobThread
 from nebula.broker.process.signals import stop_on_signals
-from nebula.broker.process.turns import REQUESTS_PER_TURN, Turns
+from nebula.broker.process.turns import Turns
 
 TIER = "quick"
 
@@ -40,7 +40,7 @@ class StoppingTests(SynchronousTestCase):
     def test_a_failing_response_harms_no_other(self):
         """If this failed, one bug would leave other requests without their responses."""
         turns, done = Turns(Clock()), Mock()
-        for call in (Mock(side_effect=ValueError), *[done] * REQUESTS_PER_TURN):
+        for call in (Mock(side_effect=ValueError), done, done):
             turns.soon(call)
         turns.clock.advance(0)
-        self.assertEqual((done.call_count, len(self.flushLoggedErrors(ValueError))), (REQUESTS_PER_TURN, 1))
+        self.assertEqual((done.call_count, len(self.flushLoggedErrors(ValueError))), (2, 1))
