@@ -10,7 +10,7 @@ from socket import gethostname
 from typing import Any
 
 from prometheus_client import CONTENT_TYPE_LATEST
-from twisted.internet.defer import Deferred, DeferredList, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
 from twisted.internet.threads import deferToThread
 from twisted.logger import Logger
@@ -157,10 +157,9 @@ class SmallRequest(Request):
         if proof is None:
             super().process()
             return
-        gone: list[Failure] = []
-        self.notifyFinish().addErrback(gone.append)
+        self.notifyFinish().addErrback(lambda _gone: proof.cancel())
         answer = super().process
-        proof.addCallback(lambda _none: None if gone else answer())
+        proof.addCallbacks(lambda _none: answer(), lambda failure: failure.trap(CancelledError))
 
     def _answer_preflight(self) -> None:
         self.setResponseCode(204)

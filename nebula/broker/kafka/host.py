@@ -39,8 +39,9 @@ from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
 from nebula.broker.kafka.auth.audit import Audit
-from nebula.broker.kafka.auth.authentication import Authenticator, Checks
+from nebula.broker.kafka.auth.authentication import Authenticator
 from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.broker.kafka.auth.plain import Checks
 from nebula.broker.kafka.auth.stored_credentials import credential_operations
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
@@ -152,9 +153,9 @@ class ServiceHost:
         self.audit = Audit(settings.audit_log, settings.node)
         self.authorizer = Authorizer(cluster, settings, self.identity, self.audit)
         self.quotas = ClientQuotas(cluster, reactor)
-        self.checks = Checks(jobs())
+        self.checks = Checks(jobs(), reactor)
         self.tokens = TokenKeys(
-            cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.compute
+            cluster, self.wall_ms, lambda: trust.secrets if trust is not None else (), self.checks.enqueue_computation
         )
         self.authenticator = Authenticator(
             cluster,

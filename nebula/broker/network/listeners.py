@@ -40,7 +40,7 @@ from nebula.gossip.member import UNSPECIFIED
 from nebula.model import AddressUnavailable, StartRefused
 from nebula.ports import Ports
 
-BACKLOG = 512
+BACKLOG = 4096
 """The listen backlog, large enough for a whole fleet of clients that reconnects at once."""
 MAX_LISTENERS = 16
 """The maximum number of client listeners per node. Every node stores the address of each."""

@@ -16,10 +16,10 @@ from twisted.python.failure import Failure
 
 from nebula.broker.http.console.search import asked
 from nebula.broker.http.console.tables import page_of
-from nebula.broker.kafka.auth.authentication import PlainExchange
 from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.auth.passwords import credential
+from nebula.broker.kafka.auth.plain import PlainExchange
 from nebula.broker.kafka.auth.scram import BY_TOKEN, ScramExchange
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.groups.classic.member import topics_of
@@ -32,11 +32,13 @@ ALICE = credential("alice", "secret")
 
 
 class AnyPassword:
-    """Stands for the thread that computes passwords: here only the token is of interest."""
+    """Stands for the queue of password checks: here only the token is of interest."""
 
-    def stored_key(self, _password: str, known: SetCredential) -> Deferred[bytes]:
-        """The key of the correct password."""
-        return succeed(bytes.fromhex(known.stored_key))
+    def enqueue(self, _address: str, check: Callable[[], Reply]) -> Reply:
+        return check()
+
+    def is_verified(self, _password: str, _known: SetCredential) -> bool:
+        return True
 
 
 class OneToken:

@@ -4,6 +4,7 @@
   lockout after repeated failures. Start here.
 - `passwords`: the stored form of passwords. `stored_credentials`: exports and restores that for backups.
 - `exchange`: the interface of a SASL mechanism. `scram` is the recommended mechanism.
+- `plain`: SASL/PLAIN, and the queue of password checks.
 - `bearer`: OAuth tokens and the identity provider's keys.
 - `tokens`: delegation tokens, with which programs authenticate as a user.
 - `authorizer`: evaluates the ACLs. `request_checks`: the ACLs that each API requires, and the response to a denied

@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cryptography import x509
-from twisted.internet.defer import Deferred, fail, maybeDeferred
+from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
@@ -22,12 +22,13 @@ from nebula import wire
 from nebula.broker.control.cluster_listener import ClusterListener
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
-from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUser, CredentialsRejected, Exchange, Reply
-from nebula.broker.kafka.auth.passwords import credential, fits, stored_key
+from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Exchange, Reply
+from nebula.broker.kafka.auth.passwords import credential, fits
+from nebula.broker.kafka.auth.plain import Checks, PlainExchange
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.process.jobs import JobRunner
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.results import Result
@@ -127,6 +128,7 @@ class Authenticator(ClusterListener):
 
     def credentials_changed(self) -> None:
         """End every session whose credential has been revoked. Its client must authenticate again."""
+        self.checks.forget_revoked(self._passwords)
         for session in [session for session in self.served if not session.is_valid]:
             session.end()
 
@@ -187,7 +189,9 @@ class Authenticator(ClusterListener):
 
     def plain(self, address: str) -> PlainExchange:
         """Start a SASL/PLAIN exchange with a client at `address`."""
-        return PlainExchange(lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks)
+        return PlainExchange(
+            lambda user: self.credential_for(address, user, self._any_mechanism(user)), self.checks, address
+        )
 
     def by_password(self, address: str, user: str, password: str) -> Reply | Deferred[Reply]:
         """Authenticate an HTTP client by a user's password, or by a delegation token's ID and HMAC.
@@ -454,6 +458,8 @@ class AuthenticationSession:
         self._authenticator = authenticator
         self._stage = AuthenticationStage.NEW
         self._exchange: Exchange | None = None
+        self._reply: Deferred[Reply] | None = None
+        """The latest reply that had to wait for a password check."""
         self._mechanism = ""
         self._first: tuple[str, str] | None = None
         """The user and mechanism of the first authentication."""
@@ -548,7 +554,7 @@ class AuthenticationSession:
             return answer(errors.ILLEGAL_SASL_STATE, "SaslHandshake must be sent first.")
         try:
             reply = await self._answer(token)
-        except CredentialsRejected:
+        except (CredentialsRejected, CancelledError):  # a check is cancelled only when its connection has closed
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
         return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
 
@@ -557,14 +563,16 @@ class AuthenticationSession:
 
     def _ignore_rejection(self, failure: Failure) -> None:
         """Ignore the failure: the old protocol cannot report it, so the client only sees the connection close."""
-        failure.trap(CredentialsRejected)
+        failure.trap(CredentialsRejected, CancelledError)
 
     # ── the outcome ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _answer(self, token: bytes) -> Deferred[Reply]:
         """Compute the reply to a token. The connection's state is updated before the reply is sent."""
         assert self._exchange is not None
-        return self._alone(maybeDeferred(self._exchange.answer, token)).addCallbacks(self._complete, self._failed)
+        reply: Deferred[Reply] = maybeDeferred(self._exchange.answer, token)
+        self._reply = None if reply.called else reply
+        return self._alone(reply).addCallbacks(self._complete, self._failed)
 
     def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Process no further frames until `outcome` fires."""
@@ -629,10 +637,12 @@ class AuthenticationSession:
         self._timer = None if self._ended else self._authenticator.clock.callLater(seconds, call)
 
     def connection_lost(self) -> None:
-        """End the session and cancel its timer."""
+        """End the session and cancel its timer and its password check."""
         self._ended = True
         self._authenticator.served.discard(self)
         self._set_timer(0, _nothing)
+        if self._reply is not None and not self._reply.called:
+            self._reply.cancel()
 
     def _late(self) -> None:
         self._refuse(f"did not authenticate within {AUTHENTICATION_TIMEOUT_S:g} s")
@@ -667,78 +677,3 @@ def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0
 
 def _nothing() -> None:
     """Do nothing: a request that waits for authentication needs no cleanup."""
-
-
-# PLAIN (RFC 4616): the client sends its password, so this requires TLS. The password is checked against the SCRAM
-# credential on a separate thread.
-
-MAX_PENDING_PASSWORDS = 100
-"""The maximum number of pending password checks, of a few milliseconds each.
-Further ones are refused, and their clients retry."""
-T = TypeVar("T")
-
-
-class Checks:
-    """Runs computations of a few milliseconds one at a time, off the reactor thread."""
-
-    def __init__(self, jobs: JobRunner) -> None:
-        self._jobs = jobs
-        self._waiting = 0
-
-    def compute(self, function: Callable[[], T]) -> Deferred[T]:
-        """Run `function` as a background job.
-
-        :raises CredentialsRejected: (through the Deferred) too many jobs are pending.
-        """
-        if self._waiting >= MAX_PENDING_PASSWORDS:
-            return fail(CredentialsRejected("too many password checks are pending"))
-        outcome: Deferred[T] = Deferred()
-
-        def job() -> Job[T]:
-            yield
-            return function()
-
-        def done(found: T | None, error: BaseException | None) -> None:
-            self._waiting -= 1
-            if error is not None:
-                outcome.errback(error)
-            else:
-                outcome.callback(cast(T, found))
-
-        self._waiting += 1
-        self._jobs.run(job(), done)
-        return outcome
-
-    def stored_key(self, password: str, credential: SetCredential) -> Deferred[bytes]:
-        """Hash a password. :raises CredentialsRejected: (through the Deferred) too many checks are pending."""
-        return self.compute(partial(stored_key, password, credential))
-
-
-class PlainExchange:
-    """One PLAIN authentication: a single token, and an empty reply."""
-
-    def __init__(self, credential: Callable[[str], SetCredential], checks: Checks) -> None:
-        self._credential = credential
-        self._checks = checks
-
-    def answer(self, token: bytes) -> Deferred[Reply]:
-        """Check the PLAIN message: an authorization ID (empty or the user), the user name and the password."""
-        try:
-            acts_for, user, password = token.decode().split("\0")
-        except ValueError:
-            raise CredentialsRejected("the message is not valid for the PLAIN mechanism") from None
-        if not user or not password or len(token) > MAX_MESSAGE_BYTES:
-            raise CredentialsRejected("the user name or password is missing or too long")
-        if acts_for not in ("", user):
-            raise CredentialsRejected(f"it requested to act as {acts_for}", user)
-
-        known = self._credential(user)
-
-        def judged(key: bytes) -> Reply:
-            matches = partial(hmac.compare_digest, key)
-            # The password may have been changed meanwhile.
-            if not matches(bytes.fromhex(known.stored_key)) or self._credential(user) != known:
-                raise CredentialsRejected("invalid password or unknown user", user, matches)
-            return Reply(b"", AuthenticatedUser(user))
-
-        return self._checks.stored_key(password, known).addCallback(judged)

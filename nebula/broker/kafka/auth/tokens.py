@@ -9,7 +9,6 @@ from __future__ import annotations
 import hmac
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence
-from functools import partial
 
 from attrs import define
 from twisted.internet.defer import Deferred, succeed
@@ -95,7 +94,11 @@ class TokenKeys:
             self._credentials[key] = found
             return found
 
-        return self.compute(partial(credential, token_id, b64encode(password).decode(), mechanism)).addCallback(made)
+        text = b64encode(password).decode()
+        # An earlier login in the queue may have the same token.
+        return self.compute(lambda: self._credentials.get(key) or credential(token_id, text, mechanism)).addCallback(
+            made
+        )
 
     def proved(self, token_id: str) -> AuthenticatedUser:
         """The identity that a token authenticates. :raises CredentialsRejected: the token has expired."""

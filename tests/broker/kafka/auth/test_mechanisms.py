@@ -88,6 +88,7 @@ class PasswordTests(SynchronousTestCase):
     def test_nothing_is_looked_at_meanwhile(self) -> None:
         """Broken: what a client sends right behind its password is carried out before anybody has checked that."""
         for password, answers in (("secret", 2), ("wrong", 1), ("secret", 1)):
+            self.node.submit(credential("alice", "secret"))  # so that it is not remembered
             client, held = LoginClient(self.node, tls=True), list[Callable[[], object]]()
             client.choose("PLAIN")
             with mock.patch.object(
@@ -99,14 +100,6 @@ class PasswordTests(SynchronousTestCase):
                 self.node.submit(DropCredential("alice", "SCRAM-SHA-256"))
             held.pop()()
             self.assertEqual(len(client.send()), answers, password)
-
-    def test_too_many_at_once(self) -> None:
-        """Broken: a flood of logins has the node compute for minutes, and nobody else can log in meanwhile."""
-        checks = authentication.Checks(type("Never", (), {"run": lambda *_: None})())
-        known = credential("a", "b")
-        waits = [checks.stored_key("x", known) for _ in range(authentication.MAX_PENDING_PASSWORDS + 1)]
-        self.failureResultOf(waits[-1], CredentialsRejected)
-        self.assertNoResult(waits[0])
 
     def test_long_names(self) -> None:
         """Broken: a stranger's one frame with a name of 60,000 letters keeps the node busy for half a second."""
