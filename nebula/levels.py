@@ -155,6 +155,9 @@ FAILURE_COUNTS: Level = EIGHTH
 """The peer calls that count dead letters and waiting retries. Two nodes that support them use them at once."""
 RECURRING_SCHEDULES: Level = EIGHTH
 """The declarations and progress records of recurring schedules."""
+CONSOLE_POSITIONS: Level = NINTH
+"""The console forwards the requests for a group's position to its coordinator.
+Two nodes that support them use them at once."""
 
 
 class FinalizedLevel:

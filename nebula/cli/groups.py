@@ -5,7 +5,8 @@ from __future__ import annotations
 import shlex
 import sys
 import time
-from typing import Any
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -17,6 +18,9 @@ from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.reports import fetch_report_rows, leaving_out
 from nebula.cli.running import UNHEALTHY
+
+if TYPE_CHECKING:
+    from nebula.client import GroupReset
 
 WATCH_S = 2.0
 ASKED = 20
@@ -268,13 +272,18 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 def reset(
     name: str, topic: str, to: str, partitions: tuple[int, ...], queue: bool, yes: bool, brokers: Any, output: str
 ) -> None:
-    """Reset the committed offsets of the group NAME. Stop its members first."""
+    """Reset the committed offsets of the group NAME. Stop its members first.
+
+    A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
+    from the target on.
+    """
     from nebula.cli.records import parse_start
 
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")
-        after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=queue or not yes)
-        if queue and yes:
+        is_new_queue = queue and not (before and client.describe_group(name).protocol == "share")
+        after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=is_new_queue or not yes)
+        if is_new_queue and yes:
             from nebula.backup.cluster_access import ClusterAccess
 
             ClusterAccess(client).begin_share(name, after)
@@ -284,22 +293,32 @@ def reset(
         for tp, offset in sorted(after.items())
     ]
     show(rows, output)
-    if isinstance(start, int) and start >= 0 and any(offset != start for offset in after.values()):
+    if after.is_out_of_range:
         click.echo(
             f"offset {start} is out of range in some partitions; the nearest valid offset is used there", err=True
         )
     name = printable(name)
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
-    if skipped := sum(max(0, offset - before[tp]) for tp, offset in after.items() if tp in before):
-        does = "skips" if yes else "would skip"
-        click.echo(f"this {does} up to {format_count(skipped, 'record')} that {name} has not consumed", err=True)
+    for line in _effects(name, after, yes):
+        click.echo(line, err=True)
     if members:
         click.echo(
             f"{name} has {format_count(members, 'active member')}; a reset is refused until they are stopped", err=True
         )
     if not yes:
         click.echo("nothing was changed; add --yes to reset the offsets", err=True)
+
+
+def _effects(name: str, reset: GroupReset, is_done: bool) -> Iterator[str]:
+    """The records that a reset skips, repeats and keeps."""
+    skips, repeats = ("skips", "repeats") if is_done else ("would skip", "would repeat")
+    if reset.skipped:
+        yield f"this {skips} up to {format_count(reset.skipped, 'record')} that {name} has not consumed"
+    if reset.repeated:
+        yield f"this {repeats} up to {format_count(reset.repeated, 'record')} that {name} has finished"
+    if reset.kept:
+        yield f"this keeps {format_count(reset.kept, 'later record')} that {name} has finished"
 
 
 @click.command()

@@ -487,11 +487,11 @@ def _reset_command(group: str, topic: str, partitions: list[int]) -> str:
 
 
 def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
-    """Reset a group's offsets in recreated partitions, where it would skip the new records below them.
-    Return False if that failed."""
+    """Reset a group's offsets in recreated partitions, where it would skip the new records below them,
+    and those that its workers have marked as finished. Return False if that failed."""
     try:
         offsets = client.group_offsets(group)
-        partitions = [number for number in partitions if offsets.get((topic, number), 0) > 0]
+        partitions = [number for number in partitions if (topic, number) in offsets]
         if partitions:
             client.reset_group(group, topic, "earliest", partitions)
             click.echo(f"reset group {group} to the beginning", err=True)

@@ -14,7 +14,7 @@ from nebula.client.base import Block
 from nebula.client.blocking import NebulaClient, Records
 from nebula.client.core.administration.acls import Acl, AclFilter
 from nebula.client.core.administration.admin import Config, Moving, PartitionInfo, Quorum, Quota, TopicInfo, User
-from nebula.client.core.administration.groups import GroupInfo, GroupRow, Lag, MemberInfo
+from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.client.core.client import Consume, Node
 from nebula.client.core.jobs.dead_letters import Resent, Retry
@@ -32,6 +32,7 @@ __all__ = [
     "Config",
     "Consume",
     "GroupInfo",
+    "GroupReset",
     "GroupRow",
     "Lag",
     "MemberInfo",

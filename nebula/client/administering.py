@@ -22,7 +22,7 @@ from nebula.client.core.administration.admin import (
     reassign,
     unregister,
 )
-from nebula.client.core.administration.groups import GroupInfo, GroupRow, Lag, MemberInfo
+from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction, abort_transaction, open_transactions
 from nebula.client.core.jobs.dead_letters import Resent
 from nebula.client.core.jobs.resending import Resend
@@ -375,11 +375,14 @@ class Administration:
         *,
         dry_run: bool = False,
         timeout: float | None = None,
-    ) -> dict[TopicPartition, int]:
+    ) -> GroupReset:
         """Reset a group's offsets to an offset, "earliest", "latest", a time or an age, as for `consume`.
 
-        Returns the offsets that were set or, with `dry_run`, would be set. A target beyond a partition's end selects
-        the end.
+        Returns the offsets that were set or, with `dry_run`, would be set, with the numbers of records that are skipped
+        and repeated. A target beyond a partition's end selects the end.
+
+        A reset to a later offset or time keeps the records that workers have finished, so the new offset is that of
+        the next unfinished record. Any other reset repeats all records from the target on.
 
         :raises nebula.errors.GroupNotEmpty: the group has members; stop them first.
         """

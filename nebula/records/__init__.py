@@ -8,5 +8,6 @@ of JSON, and `json_text` passes JSON on without changing it. `letters` reads the
 names the type of a decoded record. `tier_objects` is the format of tiered storage. `legacy` converts the message
 formats v0 and v1. `history` defines when a copy of a log may be continued.
 `excerpts` makes batches with some records of another. `retries` is the format of a queue's waiting retries, and
-`committed_retries` that of a consumer group's. `resends` records which dead letters were resent.
+`committed_retries` that of a consumer group's. `committed_progress` says which of its records are finished, and
+`group_resets` keeps that through a reset. `resends` records which dead letters were resent.
 """

@@ -4,7 +4,16 @@ from datetime import timedelta
 from types import SimpleNamespace
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.client import GroupInfo, GroupRow, Lag, MemberInfo, OpenTransaction, PendingSchedule, TopicPartition
+from nebula.client import (
+    GroupInfo,
+    GroupReset,
+    GroupRow,
+    Lag,
+    MemberInfo,
+    OpenTransaction,
+    PendingSchedule,
+    TopicPartition,
+)
 from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.errors.client import GroupNotEmpty, NoSuchTopic, NotAuthorised, TimedOut
@@ -17,6 +26,12 @@ FIRST, SECOND = TopicPartition("orders", 0), TopicPartition("orders", 1)
 MEMBER = MemberInfo("app-1", "app", "/127.0.0.1", None, [FIRST])
 
 
+def reset_result(offsets, **effects):
+    result = GroupReset(offsets)
+    vars(result).update(effects)
+    return result
+
+
 class GroupTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
@@ -25,7 +40,7 @@ class GroupTests(FakeClusterCase):
             "describe_group": GroupInfo("billing", "Stable", "consumer", "range", [MEMBER]),
             "group_offsets": {FIRST: 5, SECOND: 20},
             "group_lag": [Lag(*FIRST, 0, 9, 9, "", "", 2.0), Lag(*SECOND, -1, 4, -1, "", "", None)],
-            "reset_group": {FIRST: 12, SECOND: 12},
+            "reset_group": reset_result({FIRST: 12, SECOND: 12}, skipped=7, repeated=8, kept=3),
             "remove_group_member": MEMBER,
             "offsets": {},
         }
@@ -48,11 +63,15 @@ class GroupTests(FakeClusterCase):
         """If this failed, a dry run would move offsets, or hide that records are skipped."""
         reset = "group reset billing -t orders --to 12"
         self.expect(0, reset, "would skip up to 7 ", "1 active member", "nothing was", without=["range", "new group"])
+        self.expect(0, reset, "would repeat up to 8 records", "keeps 3 later records")
         self.assertEqual(self.columns(0, reset, "from", "to"), [(5, 12), (20, 12)])
         for option, chosen in (("", None), ("-p 0", [0])):
             changes = [("reset_group", "billing", "orders", 12, chosen)]
             self.expect(0, f"{reset} {option} --yes", "skips up to 7 ", without=["nothing", "active"], changes=changes)
-        self.responses |= {"group_offsets": {}, "reset_group": {FIRST: 0, SECOND: 3}}
+        self.responses |= {
+            "group_offsets": {},
+            "reset_group": reset_result({FIRST: 0, SECOND: 3}, is_out_of_range=True),
+        }
         self.expect(0, "group reset new -t orders --to 0", "out of range", "new group", without=["skip", "active"])
 
     def test_reset_of_a_new_queue(self):

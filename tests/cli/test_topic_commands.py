@@ -251,9 +251,9 @@ class RecreationTests(TopicCase):
         """If this failed, groups would skip new records, or repeat those of intact partitions."""
         offsets = {"a": {FIRST: 9, SECOND: 1}, "b": {FIRST: 9, SECOND: 0}, "c": {SECOND: 7}, "d": {}}
         self.responses |= {"groups": [GroupRow(name, "Empty", "") for name in offsets], "group_offsets": offsets.get}
-        changes = [self.ORDER, *(("reset_group", name, "orders", "earliest", [1]) for name in "ac")]
+        changes = [self.ORDER, *(("reset_group", name, "orders", "earliest", [1]) for name in "abc")]
         self.expect(0, "topic recreate orders --yes", changes=changes)
-        self.responses["reset_group"] = in_turn(GroupNotEmpty(), {})
+        self.responses["reset_group"] = in_turn(GroupNotEmpty(), {}, {})
         self.expect(1, "topic recreate orders --yes", "nebula group reset a -t orders -p1 --to", changes=changes)
 
     def test_groups_that_cannot_be_listed(self):

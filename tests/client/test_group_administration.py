@@ -5,6 +5,7 @@ from nebula.assignors.protocol import encode_assignment
 from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.client.core.connections import apis
 from nebula.client.core.membership.coordinated_group import LEAVES
+from nebula.records.committed_progress import metadata_of
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, config_response, one_partition, one_row
 
@@ -140,6 +141,22 @@ class LagTests(GroupCase):
 
 
 class ResetTests(GroupCase):
+    def setUp(self):
+        super().setUp()
+        self.always(apis.OFFSET_FETCH, {})
+        self.always(apis.DESCRIBE_SHARE_OFFSETS, one_row())
+
+    def test_a_forward_reset_keeps_finished_records(self):
+        """If this failed, skipping one record would run the finished records after it again."""
+        row = {"partition_index": 0, "committed_offset": 2, "metadata": metadata_of([2, 3], 5)}
+        self.always(apis.OFFSET_FETCH, {"topics": [{"name": "stars", "partitions": [row]}]})
+        self.always(apis.OFFSET_COMMIT, {})
+        for to, effects, metadata in (3, (1, 0, 1), metadata_of([3], 5)), ("earliest", (0, 1, 0), ""):
+            found = self.result(self.client.reset_group("g", "stars", to, [0]))
+            self.assertEqual((found.skipped, found.repeated, found.kept), effects)
+            [sent] = self.sent(apis.OFFSET_COMMIT)[-1]["topics"][0]["partitions"]
+            self.assertEqual(sent["committed_metadata"], metadata)
+
     def test_only_the_named_partitions_move(self):
         """If this failed, a reset would skip records of other partitions, or a dry run would commit."""
         self.always(apis.OFFSET_COMMIT, {})

@@ -28,8 +28,9 @@ from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.topics import Topic
 from nebula.errors.words import format_count
-from nebula.levels import CURRENT_LAG
+from nebula.levels import CONSOLE_POSITIONS, CURRENT_LAG
 from nebula.model import Offset
+from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
 
 TOPICS, GROUPS = 2, 32
 """Kafka's numbers for the resources that have configs."""
@@ -48,6 +49,10 @@ PARAMETERS: Mapping[str, Collection[str]] = {
 """The parameters of each action, besides `preview`. A misspelt one is refused,
 because the action could discard records without it. Other names are ignored, as in all releases.
 """
+OLDER_COORDINATOR = (
+    "The group's coordinator runs an earlier release, so this reset also repeats the later records that workers have "
+    "finished. `nebula group reset` counts them, and keeps them when it skips records."
+)
 AskSpan = Callable[[str, int, int, int], Awaitable[tuple[Offset, Offset, int]]]
 """Asks where the records of a time range are: topic, partition, from and to in milliseconds."""
 
@@ -215,34 +220,46 @@ class Actions:
             said = f"{topic} has no partition {strange[0]!r}." if strange else "`to` does not specify any partition."
             raise BadRequest(said, f"Its partitions are 0 to {len(known.partitions) - 1}.")
         only = whole(body, "partition", -1, len(known.partitions) - 1)
+        indices = range(len(known.partitions)) if only < 0 or isinstance(to, Mapping) else [only]
+        targets = {index: at for index in indices if (at := await self._target(topic, index, to)) is not None}
         described = await self._internal_calls.group(group)
         is_share = described is not None and described.get("protocol") == "share"
-        if is_share and self._snapshot.state.finalized(CURRENT_LAG):  # its offsets are known only from a measurement
-            described = await self._internal_calls.group(group, current=True)
-        before = offsets_of(described, topic)
-        indices = range(len(known.partitions)) if only < 0 or isinstance(to, Mapping) else [only]
-        targets = {index: await self._target(topic, index, to) for index in indices}
-        after = {index: offset for index, offset in targets.items() if offset is not None}
-        changes = tuple[ChangedValue, ...](
-            {"what": f"{topic}-{index}", "from": before.get(index), "to": offset} for index, offset in after.items()
+        before, plans, warning = await self._plan_reset(
+            group, topic, targets, is_share, to not in ("earliest", "latest"), reader
         )
-        again = sum(before[index] - offset for index, offset in after.items() if index in before)
         if doing and is_share:
-            rows = [{"partition_index": index, "start_offset": offset} for index, offset in after.items()]
-            request = {"group_id": group, "topics": [{"topic_name": topic, "partitions": rows}]}
-            coordinator = partial(self._internal_calls.coordinator, group)
-            await self._internal_calls.run(
-                "AlterShareGroupOffsets", request, reader, "responses.partitions", coordinator
-            )
+            states = {index: (plan.offset, plan.spans) for index, plan in plans.items()}
+            await self._internal_calls.set_share_states(group, topic, states, reader)
         elif doing:
-            await self._internal_calls.commit(group, topic, {at: (offset, "") for at, offset in after.items()}, reader)
-        if again >= 0:
-            said = f"{'reads' if doing else 'would read'} {format_count(again, 'record')} of {topic} again"
-        else:
-            said = f"{'skips' if doing else 'would skip'} {format_count(-again, 'record')} of {topic}"
-        return ActionOutcome(
-            f"{group} {said}.{_moved(topic, to, after)}", _reset_command(group, topic, to, only), changes
+            commits = {index: (plan.offset, plan.metadata) for index, plan in plans.items()}
+            await self._internal_calls.commit(group, topic, commits, reader)
+        changes = tuple[ChangedValue, ...](
+            {"what": f"{topic}-{index}", "from": before[index] if before[index] >= 0 else None, "to": plan.offset}
+            for index, plan in plans.items()
         )
+        said = f"{group} {_reset_effects(topic, plans.values(), doing)}{_moved(topic, to, targets)}"
+        return ActionOutcome(said, _reset_command(group, topic, to, only), changes, warning)
+
+    async def _plan_reset(
+        self, group: str, topic: str, targets: Mapping[int, Offset], is_share: bool, may_keep: bool, reader: Caller
+    ) -> tuple[dict[int, Offset], dict[int, PartitionReset], str | None]:
+        """Return each partition's present offset or -1, its plan, and a warning if the finished records are unknown."""
+        calls, state, indices = self._internal_calls, self._snapshot.state, list(targets)
+        try:
+            if is_share:
+                states = dict.fromkeys(indices, (-1, b"")) | await calls.share_states(group, topic, reader)
+                plans = {index: plan_share_reset(*states[index], at, may_keep) for index, at in targets.items()}
+                return {index: states[index][0] for index in indices}, plans, None
+            commits = await calls.committed(group, topic, indices, reader)
+            plans = {index: plan_commit_reset(commits[index], at, may_keep) for index, at in targets.items()}
+            return {index: commits[index][0] for index in indices}, plans, None
+        except BadRequest as refused:
+            if refused.status != 400 or state.finalized(CONSOLE_POSITIONS):
+                raise
+        described = await calls.group(group, current=is_share and state.finalized(CURRENT_LAG))
+        before = dict.fromkeys(indices, -1) | offsets_of(described, topic)
+        plans = {index: plan_commit_reset((before[index], ""), at, may_keep) for index, at in targets.items()}
+        return before, plans, OLDER_COORDINATOR
 
     async def _target(self, topic: str, index: int, to: object) -> Offset | None:
         """The offset to begin at; None if the partition stays as it is."""
@@ -261,6 +278,17 @@ class Actions:
         raise BadRequest(
             f"to is {to!r}.", "It must be earliest, latest, a Unix time in seconds, or an offset for each partition."
         )
+
+
+def _reset_effects(topic: str, plans: Collection[PartitionReset], doing: bool) -> str:
+    """The records that a reset skips, repeats and keeps, as the text after the group's name."""
+    skipped, repeated = sum(plan.skipped for plan in plans), sum(plan.repeated for plan in plans)
+    effects = [f"{'skips' if doing else 'would skip'} {format_count(skipped, 'record')} of {topic}"] if skipped else []
+    if repeated or not skipped:
+        effects.append(f"{'reads' if doing else 'would read'} {format_count(repeated, 'record')} of {topic} again")
+    kept = sum(plan.kept for plan in plans)
+    keeps = f" It {'keeps' if doing else 'would keep'} {format_count(kept, 'later record')} that it has finished."
+    return f"{', and '.join(effects)}.{keeps if kept else ''}"
 
 
 def _moved(topic: str, to: object, after: Mapping[int, Offset]) -> str:

@@ -33,10 +33,10 @@ VERSIONS = {
     "CreateTopics": 5, "DeleteTopics": 6, "IncrementalAlterConfigs": 1, "OffsetCommit": 6, "DeleteGroups": 2,
     "UnregisterBroker": 0, "AlterPartitionReassignments": 0, "CreateAcls": 2, "DeleteAcls": 2,
     "AlterShareGroupOffsets": 0, "InitProducerId": 4, "DescribeProducers": 0, "WriteTxnMarkers": 1,
-    "FindCoordinator": 1, "DescribeTransactions": 0,
+    "FindCoordinator": 1, "DescribeTransactions": 0, "OffsetFetch": 5, "DescribeShareGroupOffsets": 0,
 }  # fmt: skip
 """The calls that are made, and in which version.
-Their requests have no bytes, so they can also travel between nodes."""
+Their topic IDs and spans are in hexadecimal, so that they can also travel between nodes."""
 TIMEOUT_MS = 10_000
 """The `timeout_ms` of requests that wait for the controller."""
 CALL_S = 15.0
@@ -57,6 +57,12 @@ class InternalCalls:
         fields: dict[str, Any] = dict(body)
         if call == "DeleteTopics":
             fields["topics"] = [each | {"topic_id": bytes.fromhex(each["topic_id"])} for each in fields["topics"]]
+        if call == "AlterShareGroupOffsets":
+            fields["topics"] = [
+                each
+                | {"partitions": [row | {"spans": bytes.fromhex(row.get("spans", ""))} for row in each["partitions"]]}
+                for each in fields["topics"]
+            ]
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", fields)
         made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, http_caller(principal, host))
         return with_timeout(self._reactor, CALL_S, made).addCallback(_without_bytes)
@@ -164,6 +170,36 @@ class InternalCalls:
         request = {"group_id": group, "generation_id_or_member_epoch": -1, "member_id": "", "topics": topics}
         await self.run("OffsetCommit", request, reader, "topics.partitions", partial(self.coordinator, group))
 
+    async def committed(
+        self, group: str, topic: str, indices: list[int], reader: Caller
+    ) -> dict[int, tuple[Offset, str]]:
+        """A consumer group's offset, or -1, and its metadata in each of these partitions."""
+        request = {"group_id": group, "topics": [{"name": topic, "partition_indexes": indices}]}
+        response = await self.run("OffsetFetch", request, reader, "topics.partitions", partial(self.coordinator, group))
+        rows = response["topics"][0]["partitions"]
+        return {row["partition_index"]: (row["committed_offset"], row["metadata"] or "") for row in rows}
+
+    async def share_states(self, group: str, topic: str, reader: Caller) -> dict[int, tuple[Offset, bytes]]:
+        """A share group's start offset and packed spans in each partition of a topic that it has read."""
+        request = {"groups": [{"group_id": group, "topics": None, "with_spans": True}]}
+        coordinator = partial(self.coordinator, group)
+        response = await self.run("DescribeShareGroupOffsets", request, reader, "groups", coordinator)
+        topics = response["groups"][0]["topics"]
+        check(rows := [row for each in topics if each["topic_name"] == topic for row in each["partitions"]])
+        return {row["partition_index"]: (row["start_offset"], bytes.fromhex(row.get("spans", ""))) for row in rows}
+
+    async def set_share_states(
+        self, group: str, topic: str, states: Mapping[int, tuple[Offset, bytes]], reader: Caller
+    ) -> None:
+        """The inverse of `share_states`, for a group that has no members."""
+        rows = [
+            {"partition_index": index, "start_offset": start, **({"spans": spans.hex()} if spans else {})}
+            for index, (start, spans) in states.items()
+        ]
+        request = {"group_id": group, "topics": [{"topic_name": topic, "partitions": rows}]}
+        coordinator = partial(self.coordinator, group)
+        await self.run("AlterShareGroupOffsets", request, reader, "responses.partitions", coordinator)
+
     async def group(self, name: str, current: bool = False) -> DetailedGroupReport | None:
         """Fetch a group's description from its coordinator. With `current`, the coordinator measures the lag now."""
         call = describe_group_now if current else describe_group
@@ -186,7 +222,8 @@ def _without_bytes(response: Any) -> Any:
     if isinstance(response, list):
         return [_without_bytes(each) for each in response]
     if isinstance(response, dict):
-        return {name: _without_bytes(each) for name, each in response.items() if not isinstance(each, bytes)}
+        fields = response | {"spans": response["spans"].hex()} if "spans" in response else response
+        return {name: _without_bytes(each) for name, each in fields.items() if not isinstance(each, bytes)}
     return response
 
 

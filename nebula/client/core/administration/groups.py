@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from nebula.assignors.protocol import decode_assignment
@@ -28,6 +29,7 @@ from nebula.errors.client import (
     from_kafka,
 )
 from nebula.model import DecodeError, TopicPartition
+from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
 from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS, TOPIC_AUTHORIZATION_FAILED
 
 if TYPE_CHECKING:
@@ -107,6 +109,20 @@ class Lag(NamedTuple):
     """Id of the member that reads the partition; "" if none does."""
     seconds: float | None = None
     """How long the next record has waited, by its timestamp; 0 at the end. None: not asked for, or not known."""
+
+
+class GroupReset(dict[TopicPartition, int]):
+    """The new offset of each partition, as a dict, and the effects of the reset.
+    The counts include offsets that have no record, such as transaction markers."""
+
+    skipped: int = 0
+    """Unfinished records that the group will not get."""
+    repeated: int = 0
+    """Finished records that the group will get again."""
+    kept: int = 0
+    """Records after the target that a worker has finished, and that stay finished."""
+    is_out_of_range: bool = False
+    """Whether the target is an offset that some partition does not have."""
 
 
 def _listed(response: bodies.ListGroupsResponse) -> set[GroupRow]:
@@ -409,7 +425,7 @@ class GroupCalls:
         deadline: float,
         partitions: Sequence[int] | None = None,
         dry: bool = False,
-    ) -> dict[TopicPartition, int]:
+    ) -> GroupReset:
         """Commit new offsets for a group without members. Returns what was committed or, with `dry`, would be.
 
         An offset outside a partition is replaced by the partition's start or end.
@@ -429,34 +445,57 @@ class GroupCalls:
         starts = starts_by_partition(to, topic, len(known.leaders), wanted, to)
         if not starts and named:
             raise InvalidArgument(f"the position {to!r} has no offset for the partitions {partitions}")
-        offsets = await offsets_at(cluster, starts, deadline)
-        if not dry:
-            await self.set_offsets(name, offsets, deadline)
-        return offsets
+        targets = await offsets_at(cluster, starts, deadline)
+        is_shared = await self._is_shared(name, deadline)
+        plans = await self._plan_reset(name, is_shared, targets, to not in ("earliest", "latest"), deadline)
+        if is_shared and not dry:
+            await self._set_share_offsets(name, plans, deadline)
+        elif not dry:
+            commits = {tp: CommittedOffset(plan.offset, plan.metadata) for tp, plan in plans.items()}
+            await self.commit_offsets(name, commits, deadline)
+        result = GroupReset({tp: plan.offset for tp, plan in plans.items()})
+        result.skipped = sum(plan.skipped for plan in plans.values())
+        result.repeated = sum(plan.repeated for plan in plans.values())
+        result.kept = sum(plan.kept for plan in plans.values())
+        result.is_out_of_range = any(isinstance(at, int) and 0 <= at != targets[tp] for tp, at in starts.items())
+        return result
 
-    async def set_offsets(self, name: str, offsets: Mapping[TopicPartition, int], deadline: float) -> None:
-        """Commit offsets for a group without members. :raises GroupNotEmpty: it has members."""
-        if await self._is_shared(name, deadline):
-            request: bodies.AlterShareGroupOffsetsRequest = {
-                "group_id": name,
-                "topics": [
-                    {
-                        "topic_name": topic,
-                        "partitions": [{"partition_index": tp.partition, "start_offset": offsets[tp]} for tp in tps],
-                    }
-                    for topic, tps in apis.by_topic(offsets)
-                ],
-            }
-            response = await self._ask(name, apis.ALTER_SHARE_OFFSETS, request, lambda it: it, deadline)
-            for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
-                raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
-            return
-        await self.commit_offsets(name, {tp: CommittedOffset(offset) for tp, offset in offsets.items()}, deadline)
+    async def _plan_reset(
+        self, name: str, is_shared: bool, targets: Mapping[TopicPartition, int], may_keep: bool, deadline: float
+    ) -> dict[TopicPartition, PartitionReset]:
+        if is_shared:
+            states = await self.share_states(name, deadline)
+            rows = ((tp, *states.get(tp, (-1, None))) for tp in targets)
+            return {tp: plan_share_reset(start, spans or b"", targets[tp], may_keep) for tp, start, spans in rows}
+        found: dict[TopicPartition, CommittedOffset] = {}
+        with suppress(InvalidGroup):  # a new group has no offsets
+            found = await fetch_committed(NonMemberCoordinator(self._cluster, name), targets, deadline, stable=False)
+        return {tp: plan_commit_reset(found.get(tp, (-1, "")), at, may_keep) for tp, at in targets.items()}
+
+    async def _set_share_offsets(
+        self, name: str, plans: Mapping[TopicPartition, PartitionReset], deadline: float
+    ) -> None:
+        request: bodies.AlterShareGroupOffsetsRequest = {
+            "group_id": name,
+            "topics": [
+                {
+                    "topic_name": topic,
+                    "partitions": [
+                        {"partition_index": tp.partition, "start_offset": plans[tp].offset, "spans": plans[tp].spans}
+                        for tp in tps
+                    ],
+                }
+                for topic, tps in apis.by_topic(plans)
+            ],
+        }
+        response = await self._ask(name, apis.ALTER_SHARE_OFFSETS, request, lambda it: it, deadline)
+        for row in (row for topic in response["responses"] for row in topic["partitions"] if row["error_code"]):
+            raise from_kafka(row["error_code"], f"group {name!r}: {row['error_message'] or 'rejected'}")
 
     async def commit_offsets(
         self, name: str, wanted: Mapping[TopicPartition, CommittedOffset], deadline: float
     ) -> None:
-        """Like `set_offsets`, for a consumer group and with metadata."""
+        """Commit offsets for a consumer group without members. :raises GroupNotEmpty: it has members."""
         coordinator = NonMemberCoordinator(self._cluster, name)
 
         async def once() -> None:

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from types import SimpleNamespace
 
-from twisted.internet.defer import succeed
+from twisted.internet.defer import Deferred, succeed
 
+from nebula.broker.http.console import actions, internal_calls
 from nebula.broker.http.console.internal_calls import InternalCalls
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource
+from nebula.levels import NEWEST
+from nebula.records.committed_progress import metadata_of
 from nebula.records.schedules import schedule_topic
 from nebula.wire import errors
 from tests.broker.http.console.test_console import ConsoleCase
@@ -155,8 +159,28 @@ class EffectTests(ConsoleCase):
         reset = {"group": "jobs", "topic": "orders", "to": "latest", "partition": 0}
         self.act("group-reset", **reset, preview=True)
         self.assertEqual(self.refused("group-reset", **reset).status, 409)
-        topics = [{"topic_name": "orders", "partitions": [{"partition_index": 0, "start_offset": 3}]}]
+        topics = [{"topic_name": "orders", "partitions": [{"partition_index": 0, "start_offset": 3, "spans": b""}]}]
         self.assertEqual(kafka.bodies("AlterShareGroupOffsets"), [{"group_id": "jobs", "topics": topics}])
+
+    def test_a_forward_reset_keeps_finished_records(self):
+        """If this failed, "Skip one record" would run finished records again, or a preview would not count them."""
+        append(self.node, "orders", *[b"v"] * 7)
+        calls = InternalCalls(self.node.cluster, self.node.clock, self.node.calls)
+        self.wait(Deferred.fromCoroutine(calls.commit("g", "orders", {0: (1, metadata_of([1, 4], 9))}, ROOT)))
+        reset = partial(self.act, "group-reset", group="g", topic="orders")
+        self.assertEqual(reset(to={"0": 1}, preview=True)["text"], "g would read 6 records of orders again.")
+        done = reset(to={"0": 2})
+        self.assertEqual(done["text"], "g skips 1 record of orders. It keeps 6 later records that it has finished.")
+        self.assertEqual(done["changes"], [{"what": "orders-0", "from": 1, "to": 4}])
+        committed = self.wait(Deferred.fromCoroutine(calls.committed("g", "orders", [0], ROOT)))
+        self.assertEqual(committed, {0: (4, metadata_of([4], 9))})
+
+    def test_a_reset_with_an_earlier_coordinator(self):
+        """If this failed, a reset during an upgrade would fail, or repeat finished records without a warning."""
+        self.patch(internal_calls, "VERSIONS", {"OffsetCommit": 6})
+        self.patch(actions, "CONSOLE_POSITIONS", NEWEST + 1)
+        done = self.act("group-reset", group="g", topic="orders", to={"0": 2})
+        self.assertEqual((done["warning"], self.offsets()), (actions.OLDER_COORDINATOR, {0: 2}))
 
     def test_the_response_says_what_happens(self):
         """If this failed, a preview would read like a change, or the command beside it would do something else."""

@@ -9,6 +9,7 @@ import time
 import urllib.error
 import urllib.request
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -229,6 +230,20 @@ class OneNodeTests(SynchronousTestCase):
         eventually(
             "the count", lambda: reset(to="latest", preview=True).get("text") == "q would skip 2 records of jobs."
         )
+
+    def test_a_forward_reset_of_a_queue_keeps_finished_jobs(self) -> None:
+        """If this failed, skipping a job in the console or the client would run the later, finished ones again."""
+        self.client.publish_many("jobs", [(None, "job")] * 6, partition=0)
+        with self.client.consume("jobs", group="q", protocol="share") as jobs:
+            for job in islice(jobs, 6):
+                if job.offset % 2 == 0:
+                    jobs.release(job, delay=600)
+            jobs.commit()
+        done = self.broker.act("group-reset", group="q", topic="jobs", to={"0": 1})
+        self.assertEqual(done["text"], "q skips 1 record of jobs. It keeps 3 later records that it has finished.")
+        reset = self.client.reset_group("q", "jobs", 3, [0])
+        self.assertEqual((reset, reset.skipped, reset.repeated, reset.kept), ({("jobs", 0): 4}, 1, 0, 2))
+        self.assertEqual(self.client.reset_group("q", "jobs", 4, [0], dry_run=True).repeated, 1)
 
     def test_the_default_of_an_unknown_config(self) -> None:
         """If this failed, the console would report a misspelt config as reset,

@@ -1,0 +1,69 @@
+"""The format in which a consumer group's worker commits which records are finished. Lag and resets read it too.
+
+A worker finishes records out of order, and can commit only the offset of the first unfinished one. If the next reader
+repeated all later ones, an old record of a key would be handled after a newer one. So the commit's metadata lists which
+of them are unfinished, and the next worker skips the others. Other consumers ignore the metadata, and get
+those records again.
+
+The metadata is ``nebula.FORM:OFFSET:SPAN:BASE64``. It is valid only with the committed offset OFFSET, and describes
+SPAN offsets from there. The form `bits` has a bit for each offset that is set if its record is unfinished, and `gaps`
+has varints with the distances between those records. A worker reads ahead only as far as one of the forms fits into
+Kafka's default limit of 4,096 bytes. The remaining space is for `nebula.records.committed_retries`.
+"""
+
+from __future__ import annotations
+
+import re
+from base64 import b64decode, b64encode
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from itertools import pairwise
+
+from nebula.model import InvalidBatch, Offset
+from nebula.records.committed_retries import RETRIES_PREFIX
+from nebula.records.record import encode_varint, read_varint
+
+MAX_METADATA_BYTES = 4096
+
+
+def metadata_of(unfinished: Sequence[int], end: int) -> str:
+    """Metadata which says that all other records from the first of these ascending offsets to `end` are finished."""
+    first, listed = unfinished[0], [each for each in unfinished if each < end]
+    if not listed:
+        return ""
+    form, data = "gaps", b"".join(encode_varint(later - earlier) for earlier, later in pairwise(listed))
+    if len(data) > (size := (listed[-1] - first) // 8 + 1):
+        bits = bytearray(size)
+        for each in listed:
+            bits[(each - first) // 8] |= 1 << (each - first) % 8
+        form, data = "bits", bytes(bits)
+    text = f"nebula.{form}:{first}:{end - first}:{b64encode(data).decode()}"
+    return text if len(text) <= MAX_METADATA_BYTES else ""
+
+
+def unfinished_of(committed: tuple[Offset, str]) -> tuple[set[int], int]:
+    """The inverse of `metadata_of`. Any other metadata, and metadata for another offset, describes no records."""
+    first, metadata = committed[0], committed[1].partition(RETRIES_PREFIX)[0]
+    found = re.fullmatch(rf"nebula\.(bits|gaps):{first}:([0-9]{{1,18}}):(.*)", metadata)
+    if found is not None:
+        with suppress(ValueError, InvalidBatch):
+            data, offsets, at = b64decode(found[3], validate=True), [first], 0
+            if found[1] == "bits":
+                offsets += [first + bit for bit in range(8 * len(data)) if data[bit // 8] >> bit % 8 & 1]
+            while found[1] == "gaps" and at < len(data):
+                gap, at = read_varint(data, at)
+                offsets.append(offsets[-1] + gap)
+            return set(offsets), first + int(found[2])
+    return set(), -1
+
+
+def finished_of(committed: tuple[Offset, str]) -> list[range]:
+    """The ascending ranges of offsets after the committed one whose records are finished."""
+    unfinished, end = unfinished_of(committed)
+    bounds = [*sorted(each for each in unfinished if committed[0] <= each < end), end]
+    return [range(earlier + 1, later) for earlier, later in pairwise(bounds) if earlier + 1 < later]
+
+
+def count_within(ranges: Iterable[range], first: Offset, end: Offset) -> int:
+    """The number of offsets in disjoint ranges that are at least `first` and below `end`."""
+    return sum(max(0, min(each.stop, end) - max(each.start, first)) for each in ranges)

@@ -1,0 +1,75 @@
+"""Plans the reset of a group's position in one partition, for the client and the console.
+
+Workers finish records out of order, so a position is an offset and the later records that are finished. A reset to a
+later offset keeps those, and the retries of the others. Any other reset replays all records from its target.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from nebula.model import Offset
+from nebula.records.committed_progress import MAX_METADATA_BYTES, count_within, finished_of, metadata_of, unfinished_of
+from nebula.records.committed_retries import decode_retries, encode_retries
+
+PACKED_SPAN = struct.Struct(">qqbhq")
+"""Records of a share partition in one state: their first offset, end, state, delivery count and due time."""
+FINISHED_STATES = (2, 4)
+"""The states "acknowledged" and "archived" of KIP-932."""
+
+
+class PartitionReset(NamedTuple):
+    """A new position, and its effects. The counts are of offsets, some of which may have no record."""
+
+    offset: Offset
+    """The first unfinished record at or after the target."""
+    skipped: int = 0
+    """Unfinished records that the group will not get."""
+    repeated: int = 0
+    """Finished records that the group will get again."""
+    kept: int = 0
+    """Records after the target that stay finished."""
+    metadata: str = ""
+    """The metadata to commit, for a consumer group."""
+    spans: bytes = b""
+    """The packed spans to store, for a share group."""
+
+
+def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: bool) -> PartitionReset:
+    """Plan a consumer group's reset. A negative committed offset stands for none.
+
+    :param may_keep: false for the targets "earliest" and "latest", which are exact.
+    """
+    plan = _plan(committed[0], finished_of(committed), target, may_keep)
+    if not (may_keep and 0 <= committed[0] < target):
+        return plan
+    unfinished, end = unfinished_of(committed)
+    later = sorted(each for each in unfinished if each >= plan.offset)
+    metadata = metadata_of(later, end) if later else ""
+    retries = [each for each in decode_retries(*committed) if each.offset >= plan.offset]
+    return plan._replace(metadata=metadata + encode_retries(plan.offset, retries, MAX_METADATA_BYTES - len(metadata)))
+
+
+def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool) -> PartitionReset:
+    """Like `plan_commit_reset`, for a share group's start offset and packed spans."""
+    rows = list(PACKED_SPAN.iter_unpack(spans))
+    plan = _plan(start, [range(*row[:2]) for row in rows if row[2] in FINISHED_STATES], target, may_keep)
+    if not (may_keep and 0 <= start < target):
+        return plan
+    later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
+    return plan._replace(spans=b"".join(later))
+
+
+def _plan(before: Offset, finished: Sequence[range], target: Offset, may_keep: bool) -> PartitionReset:
+    if before < 0:
+        return PartitionReset(target)
+    skipped = max(0, target - before) - count_within(finished, before, target)
+    later = count_within(finished, target, finished[-1].stop) if finished else 0
+    if not may_keep or target <= before:
+        return PartitionReset(target, skipped, repeated=max(0, before - target) + later)
+    for each in finished:
+        if target in each:
+            target = each.stop
+    return PartitionReset(target, skipped, kept=later)
