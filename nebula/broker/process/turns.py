@@ -120,8 +120,8 @@ class SlicedQueue:
             at_turn_end(self.clock, self._run_slice)
 
     def call(self, call: Callable[[], object]) -> None:
-        """Make the call at once if the turn has time for it and no other waits."""
-        if self._calls or self.must_wait():
+        """Make the call at once if the turn has time for it, and otherwise add it."""
+        if self.must_wait():
             self.add(call)
         else:
             call()
