@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
-from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.coordinators.share_delivery import FetchLimits, RecordCollector
 from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cluster.groups import Committed
@@ -146,7 +146,7 @@ class CoordinatorTests(SynchronousTestCase):
             host = host_with(topics, partitions)
             group, reports = ShareGroup("g", ShareGroupSettings(), host), GroupReports.__new__(GroupReports)
             parts = [PartitionLag("g", name, number, 0, 1, 0.0) for name in host.topics for number in range(partitions)]
-            reports._by_group, reports._history, reports._coordinators = {"g": parts}, {}, host
+            reports._by_group, reports._history, reports._coordinators = {"g": GroupLag.of(parts)}, {}, host
             reports._lag = SimpleNamespace(measured_ms=0, partition_count=lambda _topic: partitions)
 
             def begin_and_look() -> None:

@@ -4,6 +4,9 @@ Their partitions may be led by any node, so the leaders are queried, once for al
 seconds. One group can also be measured on request. Lag in seconds is the age of the first unconsumed record, and 0 at
 the end of a partition.
 
+Groups with members come first, wherever a limit applies. A lag that cannot be measured although its partition has a
+leader is a health problem.
+
 Share groups commit no offsets. Their states give each partition's first unsettled record, and how many later ones are
 settled. A job that was released with a delay is not late, so their lag in seconds is that of the first job that is due.
 
@@ -12,10 +15,10 @@ A consumer group's offset is stalled while the group has members, records wait b
 
 from __future__ import annotations
 
+from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from itertools import islice
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred, TimeoutError, succeed
 from twisted.logger import Logger
@@ -31,22 +34,33 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.cluster.group_configs import in_effect, share_settings
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.shares.partition import ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
+from nebula.errors.words import format_count
 from nebula.levels import SHARE_SPANS
-from nebula.model import Buffer, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
+from nebula.model import Buffer, GroupID, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
 from nebula.records.letters import resend_group
 from nebula.records.record import read_records
 from nebula.storage import CorruptLog
 
-ROUND_S = 10.0
-"""Seconds for which a measurement is reused. Lag is usually watched over minutes."""
-MAX_GROUP_PARTITIONS = 10_000
-"""The maximum number of (group, partition) pairs measured per round. Further ones are omitted, which is logged once."""
+K = TypeVar("K")
+
+ROUND_S, LARGE_ROUND_S = 10.0, 20.0
+"""Seconds for which a measurement is reused, and the same beyond MAX_PARTITION_SERIES pairs.
+Lag is usually watched over minutes."""
+MAX_GROUP_PARTITIONS = 250_000
+"""The maximum number of (group, partition) pairs measured per round. Each takes about 400 bytes meanwhile."""
+MAX_PARTITION_SERIES = 10_000
+"""The pairs that have metrics of their own, which take about 0.1 ms per scrape. Further groups have them per topic."""
+MAX_UNANSWERED_ROUNDS = 2
+"""Consecutive rounds that a leader may fail to answer, as in a restart, before that is a health problem."""
+PART = 5_000
+"""Groups and pairs that are measured together."""
 ASKED = 500
 """Pairs per request to a leader, which reads a record for each."""
 SLICE_S, PAIRS_PER_STEP = 0.001, 2
@@ -96,6 +110,47 @@ class PartitionLag(NamedTuple):
 
 GroupPosition = tuple[str, str, int, Offset]
 """A group, a topic, a partition, and the offset where the group is there."""
+ShareKeys = dict[tuple[str, str, int], ShareKey]
+"""The keys of share states, by group, topic and partition."""
+
+
+class GroupLag(NamedTuple):
+    """One group on all its measured partitions."""
+
+    partitions: list[PartitionLag]
+    records: int
+    seconds: float
+    """The age of the oldest unconsumed record."""
+
+    @classmethod
+    def of(cls, partitions: list[PartitionLag]) -> GroupLag:
+        behind = [(records, row.seconds) for row in partitions if (records := row.records)]
+        return cls(partitions, sum(each[0] for each in behind), max((each[1] for each in behind), default=0.0))
+
+
+class RecentTimes(Generic[K]):
+    """Times by key. A key is forgotten when it was not used during a whole period."""
+
+    PERIOD_S = 60.0
+
+    def __init__(self) -> None:
+        self._current: dict[K, int] = {}
+        self._previous: dict[K, int] = {}
+        self._began = float("-inf")
+
+    def expire(self, now: float) -> None:
+        """Begin a new period if one is due."""
+        if now - self._began >= self.PERIOD_S:
+            self._previous, self._current, self._began = self._current, {}, now
+
+    def get(self, key: K) -> int | None:
+        if key in self._previous:
+            self._current[key] = self._previous.pop(key)
+        return self._current.get(key)
+
+    def put(self, key: K, time_ms: int) -> int:
+        self._current[key] = time_ms
+        return time_ms
 
 
 class LagWatch:
@@ -120,15 +175,23 @@ class LagWatch:
         self._clock = clock
         self._rows: list[PartitionLag] = []
         self._asked_at = float("-inf")
-        self._warned = False
+        self._by_group: dict[str, GroupLag] = {}
+        self.round_s = ROUND_S
+        """Seconds for which the latest round is reused."""
+        self._omitted = 0
+        """The groups that the latest round has left out, because of MAX_GROUP_PARTITIONS."""
+        self._unanswered = Counter[NodeName]()
+        """The number of consecutive rounds that each leader has failed to answer."""
         self._stalls: dict[GroupPosition, int] = {}
         """Since when each offset that was stalled in the latest round has been so, in milliseconds since 1970."""
         self.measured_ms = 0
         """The time of the latest round, in milliseconds since 1970."""
-        self._timestamps: dict[tuple[Offset, int], int] = {}
-        """The timestamps that were found within batches, by offset and by the batch's checksum."""
-        self._first_seen_ms: dict[tuple[str, int, Offset], int] = {}
+        self._timestamps = RecentTimes[tuple[GroupID, Offset, Offset]]()
+        """The timestamps of waiting records, by partition, offset, and the offset to which the log was compacted.
+        Reading one takes up to 0.2 ms, and most offsets of a large node do not move."""
+        self._first_seen_ms = RecentTimes[tuple[str, int, Offset]]()
         """When each position without a known timestamp was first measured."""
+        self._previous_batch: tuple[object, range, Buffer] = None, range(0), b""
         self._parsed = 0
         self._going = False
         """Whether a measurement is in progress."""
@@ -139,12 +202,17 @@ class LagWatch:
     def rows(self) -> list[PartitionLag]:
         """Return the latest measurements. If they are stale, start a new round, whose results a later call returns."""
         now = self._clock.seconds()
-        if now - self._asked_at >= ROUND_S and not self._going:
+        if now - self._asked_at >= self.round_s and not self._going:
             self._asked_at, self._going = now, True
             Deferred.fromCoroutine(self._round()).addErrback(
                 lambda failure: self.log.failure("the lag of consumer groups could not be measured", failure)
             ).addCallback(self._over)
         return self._rows
+
+    def by_group(self) -> Mapping[str, GroupLag]:
+        """Like `rows`, by group. Groups with members come first."""
+        self.rows()
+        return self._by_group
 
     def _over(self, _none: None) -> None:
         self._going, self.measured_at = False, self._clock.seconds()
@@ -160,14 +228,32 @@ class LagWatch:
         )
 
     def samples(self) -> Iterator[Sample]:
-        for row in self.rows():
-            labels = (row.group, row.topic, str(row.partition))
-            yield "nebula_group_lag_records", labels, row.records
-            if row.group != resend_group(row.topic):  # dead letters have an alert of their own
-                yield "nebula_group_lag_seconds", labels, row.seconds
-            yield "nebula_group_stalled_seconds", labels, row.stalled_s
-            if row.stalled_s:
-                yield "nebula_group_stalled_offset", labels, max(row.committed, row.start)
+        left = MAX_PARTITION_SERIES
+        for group in self.by_group().values():
+            if len(group.partitions) > left:
+                yield from _topic_samples(group.partitions)
+                continue
+            left -= len(group.partitions)
+            for row in group.partitions:
+                yield from _lag_samples(row, str(row.partition), row.records, row.seconds, row.stalled_s)
+                yield from _stall_samples(row)
+
+    def problems(self) -> Iterator[HealthProblem]:
+        """The reasons for which the latest round has omitted lags, except partitions without a leader."""
+        me = self._cluster.me.node
+        if self._omitted:
+            text = (
+                f"{me} does not measure the lag of {format_count(self._omitted, 'group')}, because it coordinates "
+                f"more than {MAX_GROUP_PARTITIONS:,} offsets. Groups with members come first."
+            )
+            advice = "Add nodes, or delete unused groups with `nebula group delete`, which deletes their offsets."
+            yield health_problem("lag", me, text, advice)
+        for leader, rounds in sorted(self._unanswered.items()):
+            if rounds > MAX_UNANSWERED_ROUNDS:
+                text = (
+                    f"{me} does not know the lag of its groups in the partitions of {leader}, which does not respond."
+                )
+                yield health_problem("lag", me, text, f"Check that {leader} has enough CPU time, and read its log.")
 
     async def of_group(self, group: AnyGroup, assigned: Iterable[tuple[str, int]]) -> list[PartitionLag] | None:
         """Measure one group now, without its stalls; None unless all its partitions could be measured.
@@ -175,19 +261,18 @@ class LagWatch:
         :param assigned: the partitions that a consumer group's members read.
             Those of a topic without any commit get rows with NO_COMMIT.
         """
-        pace, keys = TimedPace(Turns(self._clock)), self._shared([group])
+        pace, keys = TimedPace(Turns(self._clock)), _share_keys(group)
         offsets = dict.fromkeys(assigned, NO_COMMIT) | dict.fromkeys(await self._unstarted(group, pace), UNSTARTED)
         async for partition, commit in pace.through(list(group.offsets.items()), 2):
             if commit.offset >= 0 and self._cluster.is_current_topic(partition[0], commit):
                 offsets[partition] = commit.offset
         try:
-            starts = await self._starts(keys, strict=True)
+            starts = await self._starts(keys, pace, strict=True)
         except ShareRefused:
             return None
         wanted = [*starts, *((group.name, *each, offset) for each, offset in offsets.items())]
-        rows = await self._measure(self._group_by_leader(wanted), pace)
-        is_complete = len(rows) == len(wanted) < MAX_GROUP_PARTITIONS
-        return await self._with_states(rows, keys, pace) if is_complete else None
+        rows = await self._measure(wanted, pace, set())
+        return await self._with_states(rows, keys, pace) if len(rows) == len(wanted) else None
 
     def partition_count(self, name: str) -> int:
         """The number of a topic's partitions; 0 if it does not exist."""
@@ -204,94 +289,152 @@ class LagWatch:
         return found
 
     async def _round(self) -> None:
-        keys = self._shared([group for shard in self._coordinators.shards() for group in shard.groups.values()])
-        pace = TimedPace(Turns(self._clock))
-        rows = await self._measure(await self._by_leader(await self._starts(keys), pace), pace)
-        rows = await self._with_states(rows, keys, pace)
-        self._rows = await self._with_stalls(rows, pace)
+        """Measure all groups, in parts. A part with new groups is reported at once: their records are not cached."""
+        pace, failed, stalls = TimedPace(Turns(self._clock)), set[NodeName](), dict[GroupPosition, int]()
+        waiting, now_ms = await self._groups(pace), self._clock.wall_ms()
+        rows, by_group, count = list[PartitionLag](), dict[str, GroupLag](), 0
+        while waiting and count < MAX_GROUP_PARTITIONS:
+            groups, positions, keys = await self._take_part(waiting, MAX_GROUP_PARTITIONS - count, pace)
+            count += len(positions) + len(keys)
+            positions += await self._starts(keys, pace)
+            part = await self._with_states(await self._measure(positions, pace, failed), keys, pace)
+            now_ms = self._clock.wall_ms()
+            part = await self._with_stalls(part, groups, stalls, now_ms, pace)
+            rows += part
+            by_group |= (measured := await _by_group(groups, part, pace))
+            if waiting and not measured.keys() <= self._by_group.keys():
+                self._by_group = {**self._by_group, **measured}
+        omitted = [group async for group in pace.through(waiting, 1) if group.offsets or isinstance(group, ShareGroup)]
+        self._rows, self._by_group, self._stalls, self.measured_ms = rows, by_group, stalls, now_ms
+        self._omitted, self._unanswered = len(omitted), Counter({name: self._unanswered[name] + 1 for name in failed})
+        self.round_s = LARGE_ROUND_S if count > MAX_PARTITION_SERIES else ROUND_S
 
-    async def _measure(self, by_leader: Mapping[NodeName, list[GroupPosition]], pace: Pace) -> list[PartitionLag]:
-        rows: list[PartitionLag] = []
-        for leader, everywhere in by_leader.items():
-            for first in range(0, len(everywhere), ASKED):
-                partitions = everywhere[first : first + ASKED]
+    async def _groups(self, pace: Pace) -> deque[AnyGroup]:
+        """All groups, beginning with those that have members."""
+        active, empty = list[AnyGroup](), list[AnyGroup]()
+        for shard in self._coordinators.shards():
+            async for group in pace.through(shard.groups.values(), 1):
+                (active if group.members else empty).append(group)
+        return deque(active + empty)
+
+    async def _take_part(
+        self, waiting: deque[AnyGroup], max_pairs: int, pace: Pace
+    ) -> tuple[dict[str, AnyGroup], list[GroupPosition], ShareKeys]:
+        """Take groups from `waiting` until they fill a part, or have `max_pairs`.
+        Return them by name, their positions, and the share partitions whose positions are in their states."""
+        groups: dict[str, AnyGroup] = {}
+        positions: list[GroupPosition] = []
+        keys: ShareKeys = {}
+        while waiting and len(groups) + len(positions) + len(keys) < PART and len(positions) + len(keys) < max_pairs:
+            group = waiting.popleft()
+            groups[group.name] = group
+            shared = _share_keys(group)
+            keys |= shared
+            if pace.spend(5 + len(shared)):
+                await pace.rest()
+            async for (name, index), committed in pace.through(group.offsets.items(), 3):
+                if self._cluster.is_current_topic(name, committed):
+                    positions.append((group.name, name, index, committed.offset))
+            positions += [(group.name, *tp, UNSTARTED) for tp in await self._unstarted(group, pace)]
+        return groups, positions, keys
+
+    async def _measure(
+        self, positions: Sequence[GroupPosition], pace: Pace, failed: set[NodeName]
+    ) -> list[PartitionLag]:
+        """Measure positions. Those without a leader, or without a response, are omitted rather than given zero lag.
+        The leaders in `failed` are not asked, and those that do not respond are added to it."""
+        leader_of = cache(self._leader)
+        asks: dict[NodeName, dict[tuple[str, int, Offset], None]] = {}  # groups at the same offset share a question
+        async for position in pace.through(positions, 3):
+            if (leader := leader_of(position[1], position[2])) is not None and leader not in failed:
+                asks.setdefault(leader, {})[position[1:]] = None
+        responses: dict[tuple[str, int, Offset], tuple[Offset, float, Offset] | None] = {}
+        for leader, unique in asks.items():
+            questions = sorted(unique)
+            for first in range(0, len(questions), ASKED):
                 if first:
                     await pace.rest()
+                some = questions[first : first + ASKED]
                 try:
-                    responses = await self._ask(leader, [key[1:] for key in partitions])
+                    responses.update(zip(some, await self._ask(leader, some), strict=False))
                 except NebulaError:
-                    break  # its partitions are leaderless: omit them rather than report zero lag
-                for (group, topic, index, committed), response in zip(partitions, responses, strict=False):
-                    if response is not None:
-                        end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
-                        rows.append(PartitionLag(group, topic, index, committed, int(end), float(seconds), int(start)))
+                    failed.add(leader)
+                    break
+        rows: list[PartitionLag] = []
+        async for position in pace.through(positions, 3):
+            if (response := responses.get(position[1:])) is not None:
+                end, seconds, start = (*response, 0)[:3]  # version 0.1.0 does not say the start
+                rows.append(PartitionLag(*position, int(end), float(seconds), int(start)))
         return rows
 
-    async def _with_stalls(self, rows: Sequence[PartitionLag], pace: Pace) -> list[PartitionLag]:
-        """Add how long each offset has been stalled.
+    async def _with_stalls(
+        self,
+        rows: Sequence[PartitionLag],
+        groups: Mapping[str, AnyGroup],
+        stalls: dict[GroupPosition, int],
+        now_ms: int,
+        pace: Pace,
+    ) -> list[PartitionLag]:
+        """Add how long each offset has been stalled, and note in `stalls` since when.
 
         Rounds run only on demand. So a stall that is new began with the last event that rules it out:
         the previous round, the commit, the waiting record's timestamp, or the group's last change of state.
         """
-        groups = {name: group for shard in self._coordinators.shards() for name, group in shard.groups.items()}
         subscribed = cache(lambda name: groups[name].subscribed())
-        now_ms, stalls, found = self._clock.wall_ms(), dict[GroupPosition, int](), []
+        found = []
         async for row in pace.through(rows, 2):
-            group, key = groups.get(row.group), row[:4]
-            commit = group.offsets.get(row[1:3]) if row.seconds and group is not None and group.members else None
-            if group is not None and commit is not None and row.topic in (subscribed(row.group) or (row.topic,)):
+            group, key = groups[row.group], row[:4]
+            commit = group.offsets.get(row[1:3]) if row.seconds and group.members else None
+            if commit is not None and row.topic in (subscribed(row.group) or (row.topic,)):
                 begun_ms = max(self.measured_ms, commit.time_ms, now_ms - round(row.seconds * 1000), group.since_ms)
                 stalls[key] = self._stalls.get(key, begun_ms)
                 row = row._replace(stalled_s=max(0, now_ms - stalls[key]) / 1000)
             found.append(row)
-        self._stalls, self.measured_ms = stalls, now_ms
         return found
 
-    def _shared(self, groups: Iterable[AnyGroup]) -> dict[tuple[str, str, int], ShareKey]:
-        """The partitions that the share groups among `groups` read, by group, topic and number."""
-        partitions = (
-            ((group.name, topic.name, number), ShareKey(group.name, topic_id.hex(), number))
-            for group in groups
-            if isinstance(group, ShareGroup)
-            for topic_id, topic in group.initialized.items()
-            for number in topic.partitions
-        )
-        return dict(islice(partitions, MAX_GROUP_PARTITIONS))
+    async def _describe(
+        self, rows: Sequence[tuple[ShareKey, Offset]], pace: Pace, with_spans: bool = False, strict: bool = False
+    ) -> list[ShareState | None]:
+        """`ShareStates.describe`, in slices."""
+        states: list[ShareState | None] = []
+        for first in range(0, len(rows), ASKED):
+            if first:
+                await pace.rest()
+            states += await self._states.describe(rows[first : first + ASKED], 0.0, with_spans, strict)
+        return states
 
-    async def _starts(self, keys: Mapping[tuple[str, str, int], ShareKey], strict: bool = False) -> list[GroupPosition]:
+    async def _starts(self, keys: ShareKeys, pace: Pace, strict: bool = False) -> list[GroupPosition]:
         """The positions of share groups in the partitions that they have begun to read.
         `strict` is that of `ShareStates.describe`."""
-        states = await self._states.describe([(key, 0) for key in keys.values()], 0.0, strict=strict) if keys else []
+        states = await self._describe([(key, 0) for key in keys.values()], pace, strict=strict)
         return [
             (*partition, state.start)
             for partition, state in zip(keys, states, strict=True)
             if state is not None and state.start != UNKNOWN
         ]
 
-    async def _with_states(
-        self, rows: Sequence[PartitionLag], keys: Mapping[tuple[str, str, int], ShareKey], pace: Pace
-    ) -> list[PartitionLag]:
+    async def _with_states(self, rows: list[PartitionLag], keys: ShareKeys, pace: Pace) -> list[PartitionLag]:
         """Add to share groups' rows their settled and delayed records after the log start, which is known only now."""
         if not keys:
-            return list(rows)
-        shared = [row for row in rows if row[:3] in keys]
+            return rows
+        shared = [row async for row in pace.through(rows, 1) if row[:3] in keys]
         asked = [(keys[row[:3]], row.start) for row in shared]
-        states = await self._states.describe(asked, 0.0, self._cluster.finalized(SHARE_SPANS)) if shared else []
+        states = await self._describe(asked, pace, self._cluster.finalized(SHARE_SPANS))
         known: dict[tuple[str, str, int], PartitionLag] = {}
-        later: dict[NodeName, list[GroupPosition]] = {}
+        later: list[GroupPosition] = []
         for row, state in zip(shared, states, strict=True):
             if state is None:
                 continue
-            if pace.spend(len(state.spans)):
+            if pace.spend(3 + len(state.spans)):
                 await pace.rest()
             known[row[:3]], due = self._with_jobs(
                 row._replace(committed=state.start, settled=state.delivery_complete_count), state
             )
-            if due is not None and (leader := self._leader(row.topic, row.partition)) is not None:
-                later.setdefault(leader, []).append((*row[:3], due))
-        for row in await self._measure(later, pace):
+            if due is not None:
+                later.append((*row[:3], due))
+        for row in await self._measure(later, pace, set()):
             known[row[:3]] = known[row[:3]]._replace(seconds=row.seconds)
-        return [known.get(row[:3], row) for row in rows]
+        return [known.get(row[:3], row) async for row in pace.through(rows, 1)]
 
     def _with_jobs(self, row: PartitionLag, state: ShareState) -> tuple[PartitionLag, Offset | None]:
         """Add a share partition's delayed jobs to its row.
@@ -318,45 +461,6 @@ class LagWatch:
             return None
         return self._cluster.live_leader(topic.partitions[index].group)[0]
 
-    def _group_by_leader(self, positions: Iterable[GroupPosition]) -> dict[NodeName, list[GroupPosition]]:
-        """Group positions by the leader of their partition, omitting those without a leader."""
-        found: dict[NodeName, list[GroupPosition]] = {}
-        for position in positions:
-            if (leader := self._leader(*position[1:3])) is not None:
-                found.setdefault(leader, []).append(position)
-        return found
-
-    async def _by_leader(self, shared: Sequence[GroupPosition], pace: Pace) -> dict[NodeName, list[GroupPosition]]:
-        """Return the positions of all groups, by the leader of their partition. `shared` has those of share groups."""
-        cluster, count, found = self._cluster, len(shared), self._group_by_leader(shared)
-        for shard in self._coordinators.shards():
-            for group in list(shard.groups.values()):
-                if pace.spend(1):
-                    await pace.rest()
-                if count >= MAX_GROUP_PARTITIONS:  # counted only: looking is what takes long
-                    count += len(group.offsets)
-                    continue
-                async for (name, index), committed in pace.through(group.offsets.items(), 8):
-                    topic = cluster.topic(name)
-                    if topic is None or index >= len(topic.partitions) or not cluster.is_current_topic(name, committed):
-                        continue
-                    leader, _ = cluster.live_leader(topic.partitions[index].group)
-                    count += 1
-                    if leader is not None and count <= MAX_GROUP_PARTITIONS:
-                        found.setdefault(leader, []).append((group.name, name, index, committed.offset))
-                async for tp in pace.through(await self._unstarted(group, pace), 8):
-                    count += 1
-                    if count <= MAX_GROUP_PARTITIONS and (leader := self._leader(*tp)) is not None:
-                        found.setdefault(leader, []).append((group.name, *tp, UNSTARTED))
-        if count > MAX_GROUP_PARTITIONS and not self._warned:
-            self._warned = True
-            self.log.warn(
-                "this node has {count} committed offsets; lag is measured for only {most} of them",
-                count=count,
-                most=MAX_GROUP_PARTITIONS,
-            )
-        return found
-
     async def _ask(self, leader: NodeName, asks: LagQuestion) -> LagResult:
         if leader == self._cluster.me.node:
             return await self.measure_in_slices(asks)
@@ -365,8 +469,9 @@ class LagWatch:
     async def measure_in_slices(self, asks: LagQuestion) -> LagResult:
         """Respond to a coordinator's lag query, over several reactor turns if it takes long."""
         responses: LagResult = []
-        asks, began = asks[:MAX_GROUP_PARTITIONS], self._clock.seconds()
-        slice_began = began
+        began = slice_began = self._clock.seconds()
+        self._timestamps.expire(began)
+        self._first_seen_ms.expire(began)
         while (first := len(responses)) < len(asks):
             if self._clock.seconds() - slice_began > SLICE_S:
                 await pause_for_own_turn(self._clock)
@@ -398,10 +503,10 @@ class LagWatch:
     def _since_first_seen(self, position: tuple[str, int, Offset]) -> float:
         """A lower bound for the age of a record without a timestamp.
         It grows, so a group that is stuck there is still noticed."""
-        if position not in self._first_seen_ms and len(self._first_seen_ms) >= MAX_GROUP_PARTITIONS:
-            self._first_seen_ms.clear()
         now_ms = self._clock.wall_ms()
-        return max(0.0, (now_ms - self._first_seen_ms.setdefault(position, now_ms)) / 1000)
+        if (seen_ms := self._first_seen_ms.get(position)) is None:
+            seen_ms = self._first_seen_ms.put(position, now_ms)
+        return max(0.0, (now_ms - seen_ms) / 1000)
 
     def _age(self, replica: Replica, offset: Offset) -> float | None:
         """Seconds since the first record from `offset` on was written;
@@ -414,35 +519,96 @@ class LagWatch:
             if newest_ms >= 0:
                 return max(0.0, (self._clock.wall_ms() - newest_ms) / 1000)
             offset = replica.local_start
-        for _ in range(MAX_MARKERS):
-            chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
-            if not chunks:
-                return 0.0
-            header = read_header(chunks[0])
-            if header.count and not header.is_control:
-                break
-            offset = header.end_offset  # a consumer that has read everything may commit the offset of the last marker
-        written_ms = self._timestamp(chunks[0], header, offset)
+        if offset >= replica.records_end:
+            return 0.0
+        key = replica.group, offset, replica.log.compacted
+        if (written_ms := self._timestamps.get(key)) is None:
+            for _ in range(MAX_MARKERS):
+                if (batch := self._batch_at(replica, offset)) is None:
+                    return 0.0
+                header = read_header(batch)
+                if header.count and not header.is_control:
+                    break
+                offset = header.end_offset  # a consumer that has read everything may commit the last marker's offset
+            written_ms, is_exact = self._timestamp(batch, header, offset)
+            if is_exact and self._clock.wall_ms() - written_ms >= 1000 * ROUND_S:  # otherwise its group will move on
+                self._timestamps.put(key, written_ms)
         return max(0.0, (self._clock.wall_ms() - written_ms) / 1000) if written_ms >= 0 else None
 
-    def _timestamp(self, batch: Buffer, header: Header, offset: Offset) -> int:
-        """The timestamp of a batch's record at or after `offset`.
+    def _batch_at(self, replica: Replica, offset: Offset) -> Buffer | None:
+        """The committed batch at `offset`. Questions are sorted, so it is often the previous one."""
+        log, (previous_log, offsets, batch) = (replica.group, replica.log.compacted), self._previous_batch
+        if log == previous_log and offset in offsets:
+            return batch
+        chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
+        if not chunks:
+            return None
+        self._previous_batch = log, range(offset + 1, read_header(chunks[0]).end_offset), chunks[0]
+        return chunks[0]
+
+    def _timestamp(self, batch: Buffer, header: Header, offset: Offset) -> tuple[int, bool]:
+        """The timestamp of a batch's record at or after `offset`, and whether it is exact.
 
         A step that has parsed enough takes that of the batch's first record instead.
-        Results are kept, so for an offset that does not move, a later round is exact.
+        Exact results are kept, so for an offset that does not move, a later round is exact.
         """
         if header.count <= 1 or header.attributes & LOG_APPEND_TIME:
-            return header.newest_ms
-        key, estimate = (offset, header.crc), min(header.base_timestamp, header.newest_ms)
+            return header.newest_ms, True
+        estimate = min(header.base_timestamp, header.newest_ms)
         is_first = offset <= header.base_offset and header.count == header.width
-        if key in self._timestamps or is_first or self._parsed >= MAX_PARSED_RECORDS:
-            return self._timestamps.get(key, estimate)
+        if is_first or self._parsed >= MAX_PARSED_RECORDS:
+            return estimate, is_first
         self._parsed += header.count + header.size // 1000
-        if len(self._timestamps) >= MAX_GROUP_PARTITIONS:
-            self._timestamps.clear()
         try:
             records = read_records(batch, 0, MAX_PARSED_BYTES)
         except InvalidBatch:
             records = []
-        found = self._timestamps[key] = next((each.timestamp for each in records if each.offset >= offset), estimate)
-        return found
+        return next((each.timestamp for each in records if each.offset >= offset), estimate), True
+
+
+def _share_keys(group: AnyGroup) -> ShareKeys:
+    """The partitions that the group reads, if it is a share group."""
+    if not isinstance(group, ShareGroup):
+        return {}
+    return {
+        (group.name, topic.name, number): ShareKey(group.name, topic_id.hex(), number)
+        for topic_id, topic in group.initialized.items()
+        for number in topic.partitions
+    }
+
+
+async def _by_group(names: Iterable[str], rows: Sequence[PartitionLag], pace: Pace) -> dict[str, GroupLag]:
+    """Sum up the rows of each group that has any, in the order of `names`."""
+    partitions: dict[str, list[PartitionLag]] = {}
+    async for row in pace.through(rows, 1):
+        partitions.setdefault(row.group, []).append(row)
+    found = {}
+    async for name in pace.through(names, 3):
+        if name in partitions:
+            found[name] = GroupLag.of(partitions[name])
+            pace.spend(len(partitions[name]))
+    return found
+
+
+def _lag_samples(row: PartitionLag, partition: str, records: int, seconds: float, stalled_s: float) -> Iterator[Sample]:
+    """The metrics of the group and topic of `row`."""
+    labels = (row.group, row.topic, partition)
+    yield "nebula_group_lag_records", labels, records
+    if row.group != resend_group(row.topic):  # dead letters have an alert of their own
+        yield "nebula_group_lag_seconds", labels, seconds
+    yield "nebula_group_stalled_seconds", labels, stalled_s
+
+
+def _stall_samples(row: PartitionLag) -> Iterator[Sample]:
+    if row.stalled_s:
+        yield "nebula_group_stalled_offset", (row.group, row.topic, str(row.partition)), max(row.committed, row.start)
+
+
+def _topic_samples(partitions: Iterable[PartitionLag]) -> Iterator[Sample]:
+    """A group's metrics for each of its topics, with an empty label `partition`."""
+    topics: dict[str, list[PartitionLag]] = {}
+    for row in partitions:
+        topics.setdefault(row.topic, []).append(row)
+    for rows in topics.values():
+        records, seconds = sum(row.records for row in rows), max(row.seconds for row in rows)
+        yield from _lag_samples(rows[0], "", records, seconds, max(row.stalled_s for row in rows))

@@ -10,7 +10,7 @@ from operator import itemgetter
 from typing import Any
 
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
-from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, UNSTARTED, LagWatch, PartitionLag
+from nebula.broker.coordinators.lag import NO_COMMIT, UNSTARTED, GroupLag, LagWatch, PartitionLag
 from nebula.broker.coordinators.unstarted_partitions import needs_unstarted
 from nebula.broker.monitoring.health_checks import describe_inactive_group
 from nebula.broker.monitoring.lag_history import HISTORY_S, MAX_HISTORY_POINTS, LagPoint, series, trend
@@ -29,8 +29,8 @@ STALLED_S = 60.0
 """Seconds after which an offset that does not move is reported. Clients commit every five."""
 LAG_TIMEOUT_S = 0.2
 """Seconds to wait for the current lag. A hung leader must not delay the rest of this node's report."""
-MAX_LAG_AGE_S = 2 * ROUND_S
-"""The age at which a measured lag is no longer reported."""
+MAX_LAG_AGE_ROUNDS = 2
+"""The age at which a measured lag is no longer reported, in intervals between rounds."""
 GROUP_COST_US, PARTITION_COST_US = 20, 3
 """The cost of one group's row, and of each of its partitions."""
 LAGS_PER_STEP = 100
@@ -44,8 +44,9 @@ class GroupReports:
         self._wall_ms = wall_ms
         self._coordinators = coordinators
         self._lag = lag
-        self._rows: list[PartitionLag] = []
-        self._by_group: dict[str, list[PartitionLag]] = {}
+        self._latest: Mapping[str, GroupLag] = {}
+        self._by_group: Mapping[str, GroupLag] = {}
+        """The latest round, or nothing if that is too old."""
         self._history: dict[str, deque[LagPoint]] = {}
         self._idle: dict[str, tuple[object, GroupReport]] = {}
         """The cached rows of empty groups, with their inputs. Among thousands of groups, most are empty."""
@@ -55,7 +56,7 @@ class GroupReports:
         self.tick()
         found: dict[str, GroupReport] = {}
         idle: dict[str, tuple[object, GroupReport]] = {}
-        measured = self._rows
+        measured = self._latest
         for shard in self._coordinators.shards():
             for name, group in list(shard.groups.items()):
                 partition_lags, known = await self._paced_lags(group, pace), self._idle.get(name)
@@ -73,33 +74,33 @@ class GroupReports:
                     idle[name] = inputs, found[name]
                 if pace.spend(cost_us + PARTITION_COST_US * len(partition_lags)):
                     await pace.rest()
-        self._idle = idle if measured is self._rows else {}
+        self._idle = idle if measured is self._latest else {}
         return found
 
     def tick(self) -> None:
         """Add the lag to the history, if it was measured since the last call."""
-        if self._coordinators.now() - self._lag.measured_at >= MAX_LAG_AGE_S:
+        if self._coordinators.now() - self._lag.measured_at >= MAX_LAG_AGE_ROUNDS * self._lag.round_s:
             self._by_group = {}
             return
-        rows = self._lag.rows()
-        if rows is self._rows:
+        latest = self._lag.by_group()
+        if latest is self._latest:
             return
-        self._rows, self._by_group, self._idle, now = rows, {}, {}, round(time.time(), 1)
-        for row in rows:
-            self._by_group.setdefault(row.group, []).append(row)
+        self._latest, self._by_group, self._idle, now = latest, latest, {}, round(time.time(), 1)
         self._history = {name: points for name, points in self._history.items() if now - points[-1][0] < HISTORY_S}
-        for name, partition_lags in self._by_group.items():
-            self._history.setdefault(name, deque(maxlen=MAX_HISTORY_POINTS)).append(
-                (now, sum(each.records for each in partition_lags))
-            )
+        for name, lag in latest.items():
+            self._history.setdefault(name, deque(maxlen=MAX_HISTORY_POINTS)).append((now, lag.records))
+
+    def _measured(self, group: AnyGroup) -> list[PartitionLag]:
+        lag = self._by_group.get(group.name)
+        return [] if lag is None else lag.partitions
 
     def _partition_lags(self, group: AnyGroup) -> list[PartitionLag]:
         """The group's lag by partition in the latest round, allowing for offsets committed since then."""
-        return _updated_lags(group, self._by_group.get(group.name, []))
+        return _updated_lags(group, self._measured(group))
 
     async def _paced_lags(self, group: AnyGroup, pace: Pace) -> list[PartitionLag]:
         """Like `_partition_lags`. A large consumer group takes several turns, and the caller continues in a new one."""
-        measured = self._by_group.get(group.name, [])
+        measured = self._measured(group)
         if len(measured) <= LAGS_PER_STEP or isinstance(group, ShareGroup):
             return _updated_lags(group, measured)
         found = []

@@ -98,12 +98,19 @@ def describe_inactive_group(group: AnyGroup, lags: Sequence[PartitionLag], now_m
     by their commits. The group of a resend never has any: its lag is reported as dead letters.
     """
     oldest = max((lag.seconds for lag in lags if lag.records), default=0.0)
-    if group.members or oldest < UNREAD_S or all(lag.group == resend_group(lag.topic) for lag in lags):
+    if oldest < UNREAD_S or all(lag.group == resend_group(lag.topic) for lag in lags) or _has_consumers(group, now_ms):
         return None
-    idle = (now_ms - max([group.since_ms, *(row.time_ms for row in group.offsets.values())])) / 1000
     waiting = format_count(sum(lag.records for lag in lags), "record")
+    return f"no active consumers: lag of {waiting}, the oldest {format_duration(oldest)} old"
+
+
+def _has_consumers(group: AnyGroup, now_ms: int) -> bool:
+    """Whether the group has members, or has had members or commits within UNREAD_S."""
+    since_ms = now_ms - 1000 * UNREAD_S
     return (
-        f"no active consumers: lag of {waiting}, the oldest {format_duration(oldest)} old" if idle >= UNREAD_S else None
+        bool(group.members)
+        or group.since_ms > since_ms
+        or any(row.time_ms > since_ms for row in group.offsets.values())
     )
 
 
@@ -178,6 +185,7 @@ class HealthChecks:
             self._disk,
             self._damaged,
             self._inactive_groups,
+            self._lag.problems,
             self._event_loop_stalls,
             *self._others(),
         )
@@ -319,16 +327,14 @@ class HealthChecks:
         return free * (now - began) / (before - free) if before > free else None
 
     def _inactive_groups(self) -> Iterator[HealthProblem]:
-        lags: dict[str, list[PartitionLag]] = {}
-        rows = self._lag.rows()
-        behind = {row.group for row in rows if row.seconds >= UNREAD_S}
-        for row in rows if behind else ():
-            if row.group in behind and row.records:
-                lags.setdefault(row.group, []).append(row)
+        lags = {name: lag.partitions for name, lag in self._lag.by_group().items() if lag.seconds >= UNREAD_S}
         now_ms = self._clock.wall_ms()
         for shard in self._groups.shards():
             for name in sorted(lags.keys() & shard.groups.keys()):
-                if text := describe_inactive_group(shard.groups[name], lags[name], now_ms):
+                group = shard.groups[name]
+                if _has_consumers(group, now_ms):
+                    continue
+                if text := describe_inactive_group(group, [row for row in lags[name] if row.records], now_ms):
                     advice = (
                         "Start its consumers. If the group is no longer needed, "
                         f"`nebula group delete {quote(name)}` deletes its "

@@ -152,7 +152,8 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_lag_records": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Consumer lag in records, reported by the group's coordinator. It may be up to 10 s old.",
+        "Consumer lag in records, reported by the group's coordinator. It may be up to 10 s old. Beyond 10,000 "
+        "offsets on a node, it is measured every 20 s, and further groups have one series per topic.",
     ),
     "nebula_group_lag_seconds": MetricInfo(
         "gauge",

@@ -1,12 +1,11 @@
 """Collects this node's status and metrics on demand. Implements the `NodeSource` protocol of `nebula.broker.http`.
 
 Each package provides its own samples, and they are merged here. `monitoring/metrics.py` defines the metrics and their
-labels. Client-chosen label values (topics, groups) are bounded by the limits of the cluster state and by MAX_ROWS.
+labels. Client-chosen label values (topics, groups) are bounded by the limits of the cluster state.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from time import monotonic
 
@@ -22,8 +21,6 @@ from nebula.errors.words import format_count
 from nebula.model import NodeName, Term, Voter
 
 FIRST_PUBLISH_WINDOW_S = 30.0
-MAX_ROWS = 20_000
-"""Samples of one metric: ten thousand partitions on three nodes; more would stop the reactor for too long."""
 
 
 class Observer(ReplicaListener):
@@ -107,12 +104,8 @@ class Observer(ReplicaListener):
 
     def samples(self) -> Iterator[Sample]:
         """All metrics, as they are now."""
-        counts: Counter[str] = Counter()
         for part in self._parts():
-            for sample in part():
-                counts[sample[0]] += 1
-                if counts[sample[0]] <= MAX_ROWS:
-                    yield sample
+            yield from part()
 
 
 class FirstPublish:

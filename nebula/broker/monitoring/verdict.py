@@ -23,7 +23,7 @@ from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
 
 MAX_NAMED = 3
-MINOR_PROBLEMS = ("group", "turn", "file_system", "lost_jobs")
+MINOR_PROBLEMS = ("group", "turn", "file_system", "lost_jobs", "lag")
 """Problems that are shown but do not affect the verdict's status: the cluster itself works."""
 
 

@@ -24,6 +24,7 @@ ProblemKind = Literal[
     "schedule",
     "replica",
     "file_system",
+    "lag",
 ]
 
 

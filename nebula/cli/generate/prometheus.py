@@ -79,6 +79,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "Scheduled records for {{ $labels.about }} are late. `nebula doctor` says why."),
     ("NebulaGroupUnread", _health_problem("group"), "10m",
      "The group {{ $labels.about }} has lag but no active consumers. Start its consumers, or see `nebula doctor`."),
+    ("NebulaGroupLagUnknown", _health_problem("lag"), "10m",
+     "{{ $labels.about }} does not know the lag of some groups, so their alerts cannot fire. Run `nebula doctor`."),
     ("NebulaTransactionHangs", _health_problem("transaction"), "1m",
      "A hanging transaction is blocking consumers of {{ $labels.about }}. "
      + ABORT_TRANSACTION),

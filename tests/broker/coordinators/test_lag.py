@@ -4,12 +4,22 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.coordinators import lag
-from nebula.broker.coordinators.lag import MAX_MARKERS, MAX_SLICED_S, PAIRS_PER_STEP, ROUND_S, SLICE_S, LagWatch
+from nebula.broker.coordinators.lag import (
+    LARGE_ROUND_S,
+    MAX_MARKERS,
+    MAX_SLICED_S,
+    PAIRS_PER_STEP,
+    ROUND_S,
+    SLICE_S,
+    LagWatch,
+    RecentTimes,
+)
 from nebula.broker.monitoring.group_reports import _describe_stall
 from nebula.cluster.groups import Committed
 from nebula.records.batch import CONTROL
@@ -34,7 +44,8 @@ class LagTests(test_health.StandIn):
         }
         self.group = SimpleNamespace(name="g", offsets=offsets, members={}, since_ms=0, subscribed=lambda: {"t"})
         self.group.protocol_type = "consumer"
-        shards = [SimpleNamespace(groups={"g": self.group})]
+        self.groups = {"g": self.group}
+        shards = [SimpleNamespace(groups=self.groups)]
         coordinators: Any = SimpleNamespace(shards=lambda: shards)
         clock: Any = self.clock
         clock.wall_ms = lambda: 100_000
@@ -59,6 +70,83 @@ class LagTests(test_health.StandIn):
             names = {name for name, _labels, _value in self.watch.samples()}
             self.assertIn("nebula_group_lag_records", names)
             self.assertEqual("nebula_group_lag_seconds" in names, expected)
+
+    def add_groups(self, count: int, members: dict[str, None]) -> list[str]:
+        """Add groups that are at offset 4 of both partitions."""
+        names = [f"g{len(self.groups) + number}" for number in range(count)]
+        offsets = dict.fromkeys([("t", 0), ("t", 1)], Committed(4, 1, "", 0))
+        for name in names:
+            self.groups[name] = SimpleNamespace(
+                **{**vars(self.group), "name": name, "offsets": offsets, "members": members}
+            )
+        return names
+
+    def finish_round(self) -> int:
+        """Run a round, and return the number of times that it has let other work run."""
+        calls, call_later = [], self.clock.callLater
+        with mock.patch.object(self.clock, "callLater", lambda *args: calls.append(args) or call_later(*args)):
+            self.watch.rows()
+            self.clock.advance(0)
+        return len(calls)
+
+    def test_every_group_has_a_lag(self) -> None:
+        """If this failed, NebulaGroupLag could not fire for some groups of a large node, or it would stall."""
+        self.groups.clear()
+        names = self.add_groups(5100, {}) + (active := self.add_groups(10, {"m": None}))
+        self.assertGreater(self.finish_round(), 50)
+        self.assertEqual(self.calls, [("n2", "lags", [("t", 0, 4), ("t", 1, 4)])] * 4)
+        samples = {(name, *labels): value for name, labels, value in self.watch.samples()}
+        self.assertEqual({key[1] for key in samples if key[0] == "nebula_group_lag_seconds"}, set(names))
+        self.assertEqual(samples["nebula_group_lag_records", active[-1], "t", "1"], 6)
+        self.assertEqual(samples["nebula_group_lag_records", names[5099], "t", ""], 12)
+        self.assertEqual(samples["nebula_group_lag_seconds", names[5099], "t", ""], 96)
+        self.assertEqual((list(self.watch.problems()), self.watch.round_s), ([], LARGE_ROUND_S))
+
+    def test_groups_with_members_are_reported_first(self) -> None:
+        """If this failed, a new coordinator would report no lag until it has read the records of all its groups."""
+        self.patch(lag, "PART", 3)
+        active, answers = self.add_groups(1, {"m": None}), [succeed([(10, 1.0, 0)] * 2), Deferred()]
+        self.answer = lambda *_: answers.pop(0)
+        self.assertEqual(list(self.watch.by_group()), active)
+
+    def test_omitted_groups_are_a_problem(self) -> None:
+        """If this failed, abandoned groups would displace running ones, and nobody would be told."""
+        self.patch(lag, "MAX_GROUP_PARTITIONS", 4)
+        self.add_groups(2, {})
+        active = self.add_groups(2, {"m": None})
+        self.assertEqual(list(self.watch.by_group()), active)
+        [problem] = self.watch.problems()
+        self.assertIn("n1 does not measure the lag of 3 groups", problem["text"])
+        for name in ("g", "g1", "g2"):
+            del self.groups[name]
+        self.clock.advance(ROUND_S)
+        self.assertEqual((list(self.watch.by_group()), list(self.watch.problems())), (active, []))
+
+    def test_a_leader_that_keeps_failing_is_a_problem(self) -> None:
+        """If this failed, lags would vanish unnoticed behind an overloaded leader, or restarts would be reported."""
+        working, counts = self.answer, []
+        for self.answer in [lambda *_: fail(PeerGone("away"))] * 3 + [working]:
+            self.clock.advance(ROUND_S)
+            self.finish_round()
+            counts.append(len(list(self.watch.problems())))
+        self.assertEqual(counts, [0, 0, 1, 0])
+
+    def test_a_waiting_record_is_read_once(self) -> None:
+        """If this failed, each round would read the disk for every abandoned group, or miss a compaction."""
+        replica = self.replicas[1]
+        read = replica.read_records_at = mock.Mock(wraps=replica.read_records_at)
+        for replica.compacted, reads in ((0, 1), (0, 1), (8, 2)):
+            self.assertEqual((self.watch.here([("t", 0, 4)]), read.call_count), ([(10, 96.0, 0)], reads))
+
+    def test_times_are_kept_while_they_are_used(self) -> None:
+        """If this failed, the age of a record without a timestamp would start over, or memory would grow."""
+        times = RecentTimes[str]()
+        times.put("used", 1)
+        times.put("unused", 2)
+        for period in range(2):
+            times.expire(period * times.PERIOD_S)
+            self.assertEqual(times.get("used"), 1)
+        self.assertIsNone(times.get("unused"))
 
     def test_a_leader_measures_in_slices(self) -> None:
         """If this failed, a group with many partitions would stall their leaders at each measurement,
@@ -85,7 +173,7 @@ class LagTests(test_health.StandIn):
         """If this failed, a backfill's lag would be that of its newest record,
         or a last transaction marker would count as lag."""
         batch = bytes(build_batch([(None, b"", (), seconds * 1000) for seconds in (10, 40, 99)], codec=1))
-        self.replicas[1].log = SimpleNamespace(read_records_at=lambda *_: [batch])
+        self.replicas[1].log = SimpleNamespace(compacted=0, read_records_at=lambda *_: [batch])
         self.assertEqual([row[1] for row in self.watch.here([("t", 0, at) for at in range(3)])], [90.0, 60.0, 1.0])
         batch = (9).to_bytes(8) + bytes(build_batch([(bytes(4), b"", (), 0)], attributes=CONTROL))[8:]
         self.assertEqual(self.watch.here([("t", 0, 9)])[0][1], 0.0)
@@ -94,7 +182,7 @@ class LagTests(test_health.StandIn):
         """If this failed, a group in a gap of a mirrored or compacted topic would seem to be behind since 1970."""
         record = (5).to_bytes(8) + bytes(build_batch([(None, b"", (), 70_000)]))[8:]
         batches = [filler_batch(0, 4, 1)] * 4 + [filler_batch(4, 5, 1), record] + [filler_batch(6, 10, 1)] * 4
-        self.replicas[1].log = SimpleNamespace(read_records_at=lambda offset, *_: [batches[offset]])
+        self.replicas[1].log = SimpleNamespace(compacted=0, read_records_at=lambda offset, *_: [batches[offset]])
         self.assertEqual([row[1] for row in self.watch.here([("t", 0, at) for at in (2, 4, 6)])], [30.0, 30.0, 0.0])
 
     def test_no_timestamp(self) -> None:
@@ -109,7 +197,7 @@ class LagTests(test_health.StandIn):
             lambda offset, *_: [filler_batch(offset, offset + 1, 1)],
         ]
         for offset, read in enumerate(reads):
-            replica.log = SimpleNamespace(read_records_at=read)
+            replica.log = SimpleNamespace(compacted=0, read_records_at=read)
             for expected in (0.0, 7.0):
                 self.assertEqual(self.watch.here([("t", 0, offset)])[0][1], expected)
                 self.clock.advance(7)
@@ -182,7 +270,7 @@ class LagTests(test_health.StandIn):
             raise broken
 
         replica: Any = self.replicas[1]
-        replica.log, replica.read_failed = SimpleNamespace(read_records_at=fails), damaged.append
+        replica.log, replica.read_failed = SimpleNamespace(compacted=0, read_records_at=fails), damaged.append
         self.assertEqual(self.watch.here([("t", 0, 4), ("t", 1, 4)])[0], None)
         self.assertEqual(damaged, [broken])
         self.assertIsNotNone(self.watch.here([("t", 1, 4)])[0])

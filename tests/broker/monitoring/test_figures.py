@@ -7,7 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.monitoring.metrics import MetricsSnapshot, render
 from nebula.broker.monitoring.node_status import constant_facts
-from nebula.broker.monitoring.observer import MAX_ROWS, Observer
+from nebula.broker.monitoring.observer import Observer
 from nebula.broker.monitoring.traffic_history import TrafficHistory, TrafficSample, percentile_ms, sum_traffic
 from nebula.broker.settings import load_settings
 
@@ -55,10 +55,10 @@ class FigureTests(SynchronousTestCase):
         self.assertNotIn("a-token", repr(facts))
         self.assertIn("join", facts["settings"])
 
-    def test_samples_and_listeners_are_bounded(self):
-        """If this failed, clients could make a scrape arbitrarily long, or a closed stream would still get events."""
-        observer, events = Observer("n1", None, None, lambda: [lambda: [("a", (), 1)] * (MAX_ROWS + 1)]), []
-        self.assertEqual(len([*observer.samples()]), MAX_ROWS)
+    def test_samples_and_listeners(self):
+        """If this failed, a large node would omit some of its series, or a closed stream would still get events."""
+        observer, events = Observer("n1", None, None, lambda: [lambda: [("a", (), 1)] * 50_000]), []
+        self.assertEqual(len([*observer.samples()]), 50_000)
         stop = observer.listen(events.append)
         for what in ("alive", "dead"):
             observer.gossiped("n2", what)

@@ -27,7 +27,7 @@ class Replica:
         self.name, self.group, self.serving = name, group, serving
         self.end_offset = end
         self.high_watermark = self.records_end = end
-        self.log_start = 0
+        self.log_start = self.compacted = 0
         self.members = SimpleNamespace(voters=VOTERS)
         self.stopped, self.leader = False, None
         self.quarantine: Position | None = None

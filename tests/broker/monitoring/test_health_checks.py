@@ -44,7 +44,8 @@ class TroubleTests(SynchronousTestCase):
             producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open)),
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
-        nothing = SimpleNamespace(rows=list, shards=list, recent=list, blocked_dead_letters=list, lost_jobs=list)
+        nothing = SimpleNamespace(shards=list, recent=list, blocked_dead_letters=list, lost_jobs=list)
+        nothing.by_group, nothing.problems = dict, list
         self.unwritable = []
         nothing.unwritable_states = lambda: self.unwritable
         self.troubles = HealthChecks(

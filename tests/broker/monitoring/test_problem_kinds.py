@@ -8,10 +8,10 @@ from twisted.internet.defer import ensureDeferred, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.lag import NO_COMMIT, PartitionLag
+from nebula.broker.coordinators.lag import NO_COMMIT, ROUND_S, GroupLag, PartitionLag
 from nebula.broker.monitoring import group_reports, node_report
 from nebula.broker.monitoring.event_log import EventLog
-from nebula.broker.monitoring.group_reports import MAX_LAG_AGE_S, STALLED_S, GroupReports
+from nebula.broker.monitoring.group_reports import STALLED_S, GroupReports
 from nebula.broker.monitoring.health_checks import MAX_PROBLEMS_PER_KIND, UNREAD_S, HealthChecks
 from nebula.broker.monitoring.lag_history import trend
 from nebula.broker.monitoring.node_report import REPORT_CACHE_S, NodeReporter
@@ -37,15 +37,20 @@ def listing(*items):
     return lambda: list(items)
 
 
+def lags_of(lag):
+    return lambda: {lag.group: GroupLag.of([lag])}
+
+
 class ProblemKindTests(SynchronousTestCase):
     def found(self, **changes):
         """The kind, subject and status of each problem. One namespace plays all parts of the node."""
-        empty = "damaged rows shards recent blocked_dead_letters lost_jobs unwritable_states certificates others unfit"
+        empty = "damaged problems shards recent blocked_dead_letters lost_jobs unwritable_states certificates others"
         node = SimpleNamespace(
             **dict.fromkeys(empty.split(), list), seconds=float, doubt_ms=int, by_name={}, topics={}, node="n1"
         )
         node.me, node.state, node.up = node, SimpleNamespace(topics=node), lambda name: name != "down"
         node.wall_ms, node.ahead_s = lambda: NOW.timestamp() * 1000, {"n1": 0}.copy
+        node.unfit, node.by_group = list, dict
         vars(node).update(changes)
         parts = dict.fromkeys(("clock", "cluster", "replicas", "links", "groups", "lag", "shares", "turns"), node)
         checks = HealthChecks(
@@ -89,7 +94,9 @@ class ProblemKindTests(SynchronousTestCase):
         shard = Mock(groups={"billing": Mock(members={}, since_ms=0, offsets={})})
         for seconds, expected in ((UNREAD_S - 1, []), (UNREAD_S, ["group billing warn"])):
             self.assertEqual(
-                self.found(shards=listing(shard), rows=listing(PartitionLag("billing", "orders", 0, 1, 2, seconds))),
+                self.found(
+                    shards=listing(shard), by_group=lags_of(PartitionLag("billing", "orders", 0, 1, 2, seconds))
+                ),
                 expected,
             )
 
@@ -97,7 +104,7 @@ class ProblemKindTests(SynchronousTestCase):
         """If this failed, `doctor` would advise deleting the group, after which a resend repeats all letters."""
         shard = Mock(groups={"t-dead-resent": Mock(members={}, since_ms=0, offsets={})})
         lag = PartitionLag("t-dead-resent", "t-dead", 0, 1, 2, UNREAD_S)
-        self.assertEqual(self.found(shards=listing(shard), rows=listing(lag)), [])
+        self.assertEqual(self.found(shards=listing(shard), by_group=lags_of(lag)), [])
 
     def test_problems_of_other_parts(self):
         """If this failed, the faults of disks, mirrors and tiers would not reach `doctor`, or one kind would crowd out
@@ -121,7 +128,11 @@ class GroupReportTests(SynchronousTestCase):
         self.commit(5)
         self.lags = [PartitionLag("billing", "orders", number, 5, 8, 1.0 + number) for number in (0, 1)]
         self.lag = SimpleNamespace(
-            rows=lambda: self.lags, settled=succeed, measured_at=node.groups.now(), measured_ms=10**9
+            by_group=lambda: {"billing": GroupLag.of(self.lags)},
+            round_s=ROUND_S,
+            settled=succeed,
+            measured_at=node.groups.now(),
+            measured_ms=10**9,
         )
         self.lag.partition_count = lambda _topic: 1
         self.reports = GroupReports(node.groups, self.lag, node.wall_ms)
@@ -148,7 +159,7 @@ class GroupReportTests(SynchronousTestCase):
     def test_an_incomplete_or_old_lag_is_unknown(self):
         """If this failed, a group would look caught up because a leader has not responded."""
         both = self.lags
-        for self.lags, age_s in ((both[:1], 0), (both, MAX_LAG_AGE_S + 1)):
+        for self.lags, age_s in ((both[:1], 0), (both, 2 * ROUND_S + 1)):
             self.lag.measured_at -= age_s
             self.assertEqual(self.row("lag", "topics"), [None, {"orders": None}])
 

@@ -13,6 +13,7 @@ from nebula.broker.calls.errors import PeerGone
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.group_limits import usual_configs
+from nebula.broker.coordinators.lag import ROUND_S
 from nebula.broker.coordinators.shard import coordinating_partition
 from nebula.broker.http.console.queues import queue_report
 from nebula.broker.http.console.responses.cluster import WorstLag
@@ -27,7 +28,7 @@ from nebula.broker.http.console.topics import config_rows
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.calls import describe_group, describe_group_now
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
-from nebula.broker.monitoring.group_reports import MAX_LAG_AGE_S
+from nebula.broker.monitoring.group_reports import MAX_LAG_AGE_ROUNDS
 from nebula.broker.monitoring.report_types import DetailedGroupReport, GroupReport
 from nebula.broker.process.turns import Pace
 from nebula.broker.settings import NodeSettings
@@ -133,7 +134,8 @@ class GroupHandlers:
         if not late:
             return None
         latest = max(seconds for _records, _group, seconds in late)
-        records, group, seconds = max(each for each in late if each[2] >= latest - min(MAX_LAG_AGE_S, latest / 2))
+        tolerance_s = min(MAX_LAG_AGE_ROUNDS * ROUND_S, latest / 2)
+        records, group, seconds = max(each for each in late if each[2] >= latest - tolerance_s)
         return {"group": group, "records": records, "seconds": seconds}
 
     def unmeasured(self) -> str | None:

@@ -12,7 +12,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.coordinators import lag
-from nebula.broker.coordinators.lag import PartitionLag
+from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.http.console.merged_events import SETTLED_PER_TURN, MergedEvents
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import near
@@ -41,9 +41,13 @@ def names(size: int) -> list[str]:
 class GrowthTests(SynchronousTestCase):
     def row(self, group: object, lags: list[PartitionLag]) -> Callable[[], None]:
         """What makes the row of a group."""
-        shard = SimpleNamespace(groups={"g": group})
+        shard, by_group = SimpleNamespace(groups={"g": group}), {"g": GroupLag.of(lags)}
         watch = SimpleNamespace(
-            settled=lambda _seconds: succeed(None), rows=lambda: lags, measured_at=0.0, measured_ms=0
+            settled=lambda _seconds: succeed(None),
+            by_group=lambda: by_group,
+            measured_at=0.0,
+            measured_ms=0,
+            round_s=10,
         )
         watch.partition_count = lambda _topic: 1
         reports = GroupReports(SimpleNamespace(shards=lambda: [shard], now=float), watch, int)
@@ -128,7 +132,7 @@ class GrowthTests(SynchronousTestCase):
     def test_the_lag_of_a_large_group(self) -> None:
         """If this failed, a report would update the lag of all partitions of a group in one turn."""
         reports, rests = GroupReports(None, None, None), []
-        reports._by_group = {"g": [PartitionLag("g", "t", n, 0, 5, 0.0) for n in range(1450)]}
+        reports._by_group = {"g": GroupLag.of([PartitionLag("g", "t", n, 0, 5, 0.0) for n in range(1450)])}
         group = SimpleNamespace(name="g", offsets={("t", n): SimpleNamespace(offset=3) for n in range(1450)})
         pace = Pace(SimpleNamespace(next=lambda: succeed(rests.append(None))))
         lags = self.successResultOf(reports._paced_lags(group, pace))
@@ -182,8 +186,8 @@ class TurnTests(ConsoleCase):
                     self.console.act("group-reset", {"group": f"g{number}", "topic": "orders", "to": "latest"}, self.me)
                 )
             )
-        self.patch(lag, "ASKED", 5)
+        self.patch(lag, "ASKED", 1)
         with mock.patch.object(lag.LagWatch, "here", autospec=True, side_effect=lag.LagWatch.here) as here:
             self.node.step_on(lag.ROUND_S)
             self.assertEqual([row["partitions"] for row in self.get("groups")["rows"]], [3] * 4)
-        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [2, 2, 1, 2, 2, 1, 2])
+        self.assertEqual([len(call.args[1]) for call in here.call_args_list], [1, 1, 1])
