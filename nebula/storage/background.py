@@ -54,7 +54,7 @@ class ImmediateBackground:
 
 
 class LogJobs:
-    """The jobs of one log. There are few: at most one checkpoint, one start record, one deletion,
+    """The jobs of one log. There are few: at most one checkpoint, one start record,
     and `Sealed.UNWRITTEN` indexes."""
 
     def __init__(self, background: Background) -> None:

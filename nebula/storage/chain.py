@@ -7,7 +7,7 @@ Rules:
    A segment's name is made durable by the same sync round as the first bytes in it, so before any acknowledgement.
 2. A cut is durable before other batches are appended in the place of those that went.
    So it fences the journal first.
-3. Before `cut` and `remove` the log's jobs are settled, because some of them are about these files.
+3. Before `cut` and `close` the log's jobs are settled, because some of them are about these files.
 """
 
 from __future__ import annotations
@@ -448,14 +448,16 @@ class Chain:
         self.active = opened
 
     def drop_before(self, position: Position) -> list[Position]:
-        """Drop the segments that lie wholly before `position`, but never the last one.
-        Return their bases, for `retire`."""
-        dropped = []
-        while len(self.rows) > 1 and self.rows[0].end <= position:
-            self._unsynced.forget(self.rows[0])
-            dropped.append(self.rows.pop(0).base)
+        """Drop and close the segments that lie wholly before `position`, but never the last one.
+        Return their bases. The caller deletes their files."""
+        count = min(bisect_right(self.rows, position, key=lambda s: s.end), len(self.rows) - 1)
+        dropped = self.rows[:count]
+        del self.rows[:count]
+        for segment in dropped:
+            self._unsynced.forget(segment)
+            self._sealed.forget(segment.base)
         self.cursors.clear()
-        return dropped
+        return [segment.base for segment in dropped]
 
     def replace(self, old: Sequence[Segment], new: Segment, index: SparseIndex, path: str) -> None:
         """Replace the segments `old` by one whose file is at `path`. Its name is durable after `sync_names`."""
@@ -477,20 +479,9 @@ class Chain:
         for base in bases:
             self._sealed.remove(base)
 
-    def retire_soon(self, bases: Sequence[Position]) -> None:
-        """Like `retire`, in the background. Only for segments before the durable start, which recovery removes too."""
-        if bases:
-            self._sealed.remove_soon(bases)
-
     def sync_names(self) -> None:
         """Make the segments' names durable, here and now."""
         self._unsynced.sync_names()
-
-    def remove(self) -> None:
-        """Close and delete all segments, because the log starts over with the next generation."""
-        self.close()
-        for segment in reversed(self.rows):
-            self.files.remove(segment.base)
 
 
 class Unsynced:

@@ -3,6 +3,8 @@ Without a `start` file it is not a log."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+
 from nebula.model import START, DecodeError, Position
 from nebula.records.entries import StartRecord
 from nebula.storage.disk import Disk
@@ -62,8 +64,22 @@ def _holds_anything(disk: Disk, layout: LogLayout) -> bool:
     return False
 
 
-def remove_log(disk: Disk, path: str) -> None:
-    """Remove a log's directory. The start file is removed first, so what a crash may leave of the rest is not a log."""
-    if log_exists(disk, path):
-        disk.unlink(start_file(path))
-    disk.rmtree(path)
+def remove_logs(disk: Disk, paths: Sequence[str]) -> Iterator[None]:
+    """Remove the directories of these logs, in steps of at most one sync or one segment.
+
+    The removal of a start file is durable before any segment goes, so what a power failure leaves is the whole log or
+    no log. A file system may keep any subset of a directory's unsynced changes.
+    """
+    for path in paths:
+        if log_exists(disk, path):
+            disk.unlink(start_file(path))
+    for path in paths:
+        disk.sync_dir(path)  # also without a start file: the process that removed it may have died before its sync
+        yield
+    for path in paths:
+        for name in disk.listdir(path):
+            if name.endswith((".log", ".index")):
+                disk.unlink(f"{path}/{name}")
+            if name.endswith(".log"):
+                yield
+        disk.rmtree(path)

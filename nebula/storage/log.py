@@ -6,7 +6,8 @@ It is put together from parts. Each part owns its state, and no other changes it
     outline.py             what is known without the records: start, terms, memberships
     durability.py          how much of the log is on this disk, and how much on a quorum
     checkpoint_writer.py   how much the next start need not read
-    this module            moving the start, deleting old segments, and replacing segments by smaller ones
+    obsolete_segments.py   deleting the files of segments that it has given up
+    this module            moving the start, and replacing segments by smaller ones
 
 Rules:
 
@@ -41,6 +42,7 @@ from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.expired_batches import expired_batches
 from nebula.storage.layout import LogLayout, SegmentFiles
+from nebula.storage.obsolete_segments import ObsoleteSegments
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.recovery import Recovery
 from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
@@ -72,6 +74,7 @@ class NebulaLog(Outlined):
         found: Recovery,
         segment_bytes: int,
         background: Background,
+        removals: Background,
         mark: SyncMark | None,
         level: FinalizedLevel,
         journal: ChainJournal | None,
@@ -92,6 +95,7 @@ class NebulaLog(Outlined):
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
+        self.obsolete = ObsoleteSegments(removals)
         self._truncation: Work | None = None
         self._mark = mark
         self._level = level
@@ -102,6 +106,8 @@ class NebulaLog(Outlined):
         self.compaction.cut(self.end())
         if not self._was_cut:
             self.compaction.conclude()
+        for generation, base in found.obsolete:
+            self.obsolete.add(replace(files, generation=generation), [base])
 
     def _join(
         self,
@@ -123,7 +129,7 @@ class NebulaLog(Outlined):
             files, self._jobs, chain, outline, safe, self.snapshots, checkpointed, behind, self._level
         )
         self.ages = Ages(files, chain)
-        self.beginning = LogStart(files, self._jobs, chain, outline, safe, checkpoints)
+        self.beginning = LogStart(files, self._jobs, self.obsolete, chain, outline, safe, checkpoints)
         self.compaction = Compaction(files, chain, outline, safe, checkpoints)
 
     @classmethod
@@ -140,6 +146,7 @@ class NebulaLog(Outlined):
         journal: ChainJournal | None = None,
         is_new: bool = False,
         spares: object = None,
+        removals: Background | None = None,
     ) -> NebulaLog:
         """Open a log and recover it.
 
@@ -151,6 +158,7 @@ class NebulaLog(Outlined):
         :param journal: the node's journal, if it may hold this log's writes. It must have been replayed.
         :param is_new: this process has just made the log with `create_empty_log`, so there is nothing to recover.
         :param spares: deprecated and ignored.
+        :param removals: deletes obsolete segments. Without it `background` does.
         :raises DecodeError: the start file is corrupt. Nothing is deleted because of that.
         """
         layout = LogLayout(path)
@@ -162,9 +170,8 @@ class NebulaLog(Outlined):
             found.open_empty()
         else:
             found.run()
-        return cls(
-            files, found, segment_bytes, background or ImmediateBackground(), mark, level or FinalizedLevel(), journal
-        )
+        background, level = background or ImmediateBackground(), level or FinalizedLevel()
+        return cls(files, found, segment_bytes, background, removals or background, mark, level, journal)
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.
@@ -173,6 +180,7 @@ class NebulaLog(Outlined):
         """
         self.beginning.let_go()
         self._jobs.settle()
+        self.obsolete.close()
         if save:
             with suppress(OSError, CorruptLog):  # the disk has failed or is corrupt; the next start will detect that
                 self.checkpoint()
@@ -442,7 +450,8 @@ class NebulaLog(Outlined):
         self._jobs.settle()
         files = replace(self._files, generation=self.generation + 1)
         files.disk.replace_file(files.layout.start, encode_start(files.generation, start))
-        self._chain.remove()
+        self._chain.close()
+        self.obsolete.add(self._files, [segment.base for segment in self._chain.rows])
         if self._mark is not None:
             self._mark.begin(files.generation)
         self._join(files, Outline(start), self.segment_bytes, [], None, Position(0, 0), 0)
@@ -657,6 +666,7 @@ class LogStart:
         self,
         files: SegmentFiles,
         jobs: LogJobs,
+        obsolete: ObsoleteSegments,
         chain: Chain,
         outline: Outline,
         durability: Durability,
@@ -664,6 +674,7 @@ class LogStart:
     ) -> None:
         self._files = files
         self._jobs = jobs
+        self._obsolete = obsolete
         self._chain = chain
         self._outline = outline
         self._durability = durability
@@ -718,7 +729,7 @@ class LogStart:
         self._durability.commit(start.position)
         if self._checkpoints.written < start.position:  # a checkpoint after the start is still good for the rest
             self._checkpoints.move_soon(0)
-        self._chain.retire_soon(self._chain.drop_before(start.position))
+        self._obsolete.add(self._files, self._chain.drop_before(start.position))
 
     def move(self, start: StartRecord) -> None:
         """Write `start`, and delete what lies before it. Durable when this returns. The log's jobs must be settled."""

@@ -22,7 +22,6 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
-from dataclasses import replace
 from os.path import basename
 
 from nebula.model import START, DecodeError, GroupMembers, Position
@@ -111,6 +110,8 @@ class Recovery:
         """The checkpoint, as long as the chain has not reached it."""
         self.segments: list[Segment] = []
         self.active: OpenSegment | None = None
+        self.obsolete: list[tuple[int, Position]] = []
+        """Generation and base of the segments that the log has given up. Their files are left to the caller."""
         self.terms = Terms()
         self.configs: list[GroupMembers] = []
         self.quarantine: Position | None = None
@@ -150,9 +151,12 @@ class Recovery:
         segments = self._layout.segments(names)
         self._bases = [base for generation, base in segments if generation == self._files.generation]
         self._has_remains = basename(self._layout.remains) in names
-        if self._marked is None or any(base >= self._marked for base in self._bases):
+        self.obsolete = [each for each in segments if each[0] < self._files.generation]
+        deletes = bool(self.obsolete) or any(base < self._start.position for base in self._bases)
+        if deletes or self._marked is None or any(base >= self._marked for base in self._bases):
             self._disk.sync_dir(self._layout.directory)  # the names of files may be only in the page cache too
-        self._discard(names, segments)
+        if any(name.endswith(".cleaned") for name in names):
+            self._remove(".cleaned")
         quarantined = basename(self._layout.quarantine) in names
         if self._marked is None or quarantined:  # the process that made the log may have died before its first sync
             write_again(self._disk, self._layout.start)
@@ -178,15 +182,6 @@ class Recovery:
                 CutOffSegments(self._files).remove()
 
     # ── what is there ───────────────────────────────────────────────────────────────────────────────────────────────
-
-    def _discard(self, names: list[str], segments: list[tuple[int, Position]]) -> None:
-        """Remove what a compaction left half done, and the segments of older generations."""
-        if any(name.endswith(".cleaned") for name in names):
-            self._remove(".cleaned")
-        for generation, base in segments:
-            if generation < self._files.generation:
-                replace(self._files, generation=generation).remove(base)
-                self._changed = True
 
     def _remove(self, suffix: str) -> None:
         for path in self._layout.leftovers(self._disk, suffix):
@@ -381,7 +376,9 @@ class Recovery:
         self.segments, self.active, self.terms, self.configs = [], None, Terms(), []
 
     def _cut(self) -> None:
-        kept = {segment.base for segment in self.segments}
+        expired = [base for base in self._bases if self.segments and base < self.segments[0].base]
+        self.obsolete += [(self._files.generation, base) for base in expired]
+        kept = {*expired, *(segment.base for segment in self.segments)}
         if self.quarantine is not None and not self.returned:
             self._keep([base for base in self._bases if base not in kept])
         for base in reversed(self._bases):  # from the end: a crash in between leaves no hole

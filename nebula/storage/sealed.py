@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Sequence
 from contextlib import suppress
 
 from nebula.model import Position
@@ -117,21 +116,3 @@ class Sealed:
         """Close and delete a segment's file."""
         self.forget(base)
         self._files.remove(base)
-
-    def remove_soon(self, bases: Sequence[Position]) -> None:
-        """Close segments, and delete their files in the background:
-        freeing a file's blocks and pages takes milliseconds."""
-        files = self._files
-        for base in bases:
-            self.forget(base)
-
-        def remove() -> None:
-            for base in bases:
-                with suppress(FileNotFoundError):  # `store_soon` may remove an index at the same time
-                    files.remove(base)
-
-        def done(error: BaseException | None) -> None:
-            if error is not None:
-                raise error
-
-        self._jobs.submit(remove, done, remove)

@@ -1,6 +1,9 @@
 """Operations that are durable when they return: the worst power cut right afterwards changes no file."""
 
+import contextlib
 import errno
+import random
+from itertools import product
 from unittest import mock
 from unittest.mock import Mock
 
@@ -8,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, DecodeError, Position
 from nebula.storage.checkpoint import Checkpoint
-from nebula.storage.creation import log_exists, remove_log
+from nebula.storage.creation import log_exists, remove_logs
 from nebula.storage.journal import JournalSettings
 from nebula.storage.journal_replay import replay_journal
 from nebula.storage.layout import NodeLayout
@@ -18,7 +21,19 @@ from nebula.storage.small_files import Quarantine
 from tests.broker.replicas.test_acknowledgement import append
 from tests.raft.script import Worst
 from tests.storage.test_compaction import compact, finish
-from tests.storage.world import PATH, ByHand, StoppableDisk, create, data, fill, mark_on, reopen, start_at, tick
+from tests.storage.world import (
+    PATH,
+    ByHand,
+    PowerCut,
+    StoppableDisk,
+    create,
+    data,
+    fill,
+    mark_on,
+    reopen,
+    start_at,
+    tick,
+)
 from tests.support.simulator.host import ME, ManualHost
 
 TIER = "quick"
@@ -135,10 +150,16 @@ class LogTests(DurableCase):
         self.assertEqual(reopen(self.disk).start(), second.position)
 
     def test_an_interrupted_removal(self):
-        """If this failed, half of a deleted log would be opened as a corrupt one."""
-        self.disk.rmtree = Mock(side_effect=OSError)
-        self.assertRaises(OSError, remove_log, self.disk, PATH)
-        self.assertFalse(log_exists(self.disk, PATH))
+        """If this failed, a power failure could leave half of a deleted log, which would be opened as a corrupt one."""
+        outcomes = set()
+        for operation, seed in product(range(1, 6), range(4)):
+            self.setUp()
+            files, self.disk.stop_at = self.disk.files(), self.disk.count + operation
+            with contextlib.suppress(PowerCut):
+                list(remove_logs(self.disk, [PATH]))
+            self.disk.crash(random.Random(seed))
+            outcomes.add((log_exists(self.disk, PATH), self.disk.files() == files))
+        self.assertEqual(outcomes, {(True, True), (False, True), (False, False)})
 
     def test_a_pass_without_changes(self):
         """If this failed, compaction would leave files behind, or records after a repair would count as compacted."""

@@ -6,7 +6,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, Position
 from nebula.records.entries import StartRecord
-from tests.storage.world import ByHand, StoppableDisk, content, create, fill, joined, reopen, settle, start_at
+from nebula.storage import NebulaLog
+from nebula.storage.recovery import Recovery
+from tests.storage.world import PATH, ByHand, StoppableDisk, content, create, fill, joined, reopen, settle, start_at
 
 TIER = "quick"
 
@@ -47,13 +49,39 @@ class MovingTests(SynchronousTestCase):
         for log in (self.log, reopen(self.disk)):
             self.assertEqual((log.start_record(), content(log)), (self.start, joined(self.entries[13:])))
 
-    def test_a_close_finishes_the_deletion(self) -> None:
-        """Broken: deleted records stay on the disk until the next start."""
+    def test_nothing_waits_for_the_deletion(self) -> None:
+        """If this failed, a checkpoint, a truncation or a stop would wait for the deletion of old segments."""
+        removals = ByHand()
+        self.log = NebulaLog.open(self.disk, PATH, background=self.background, removals=removals)
         files = self.disk.files()
         self.move()
-        self.background.work().done(None)
+        self.background.run()
+        self.log.truncate(self.entries[-2].end)
         self.log.close()
-        self.assertIn(min(name for name in files if name.endswith(".log")), set(files) - set(self.disk.files()))
+        removals.run()
+        self.assertEqual(self.disk.files()[0], files[0])
+
+    def test_the_next_opening_continues_the_deletion(self) -> None:
+        """If this failed, deleted records would stay on the disk, or a start would wait for their deletion."""
+        for give_up in self.move, lambda: self.log.reset(start_at(Position(3, 500), ((1, 0), (3, 400)))):
+            first = self.disk.files()[0]
+            give_up()
+            if self.log.beginning.is_moving:
+                self.background.work().done(None)
+            self.log.close()
+            self.log = NebulaLog.open(self.disk, PATH, background=self.background)
+            self.assertEqual((self.disk.files()[0], len(self.log.obsolete) > 0), (first, True))
+            self.background.run()
+            self.assertEqual((len(self.disk.files()), len(self.log.obsolete)), (len(self.log.rows()), 0))
+
+    def test_a_start_record_that_is_only_in_the_page_cache(self) -> None:
+        """If this failed, a crash and then a power failure could leave the old start without its segments."""
+        self.move()
+        self.background.work()
+        synced = self.disk.operations["sync_dir"]
+        files = self.log.chain.files
+        Recovery(files, self.start, verify=False, marked=self.log.end()).run()
+        self.assertEqual(self.disk.operations["sync_dir"], synced + 1)
 
     def after(self, worked: bool) -> StartRecord:
         """The start record that the next start of the node finds."""

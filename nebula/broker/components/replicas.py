@@ -64,6 +64,7 @@ class ReplicaService(NodeService):
             directory=data.path,
             space=data.space,
             background=data.background,
+            removals=data.removals,
             peers=peers,
             log_syncs=data.log_syncs,
             ballot_syncs=data.ballot_syncs,

@@ -148,7 +148,7 @@ class AssignedReplicas:
         self._open_soon(group for group in groups if group in self._replicas.groups)
 
     def open_again(self, group: GroupID) -> None:
-        """Reopen a repaired replica, if it still belongs here."""
+        """Open a replica after its repair or the removal of its old files, if it still belongs here."""
         self._open_soon([group])
 
     def _open_soon(self, groups: Iterable[GroupID]) -> None:
@@ -219,6 +219,8 @@ class AssignedReplicas:
         topic, tp, info = found
         if group not in self._replicas.groups and (not self._current or self._is_awaited(group, tp)):
             self._missing.add(group)
+            return None
+        if self._replicas.await_removal(group, lambda: self.open_again(group)):
             return None
         segment_bytes = int(effective_config(topic.configs, "segment.bytes"))
         replica = self._replicas.try_open(group, str(tp), self._founders(info), tp, segment_bytes, info.term)

@@ -439,7 +439,7 @@ class _Task:
 
 
 class FileThread:
-    """The thread for files that nobody waits for: checkpoints, indexes, start records.
+    """A thread for slow work on files. A node has one for checkpoints, indexes and start records, and one for removals.
 
     One thread, so that what is given first is done first, and so that this work never competes with the sync rounds by
     more than one I/O request.
@@ -450,13 +450,17 @@ class FileThread:
     log = Logger()
 
     def __init__(
-        self, reactor: ThreadedReactor, failed: Callable[[BaseException], None], system: System = SYSTEM
+        self,
+        reactor: ThreadedReactor,
+        failed: Callable[[BaseException], None],
+        system: System = SYSTEM,
+        name: str = "background",
     ) -> None:
         """Calls `failed(error)` if a `done` raises, which means that the disk failed."""
         self._failed = failed
         self._lock = threading.Condition()
-        self._thread = system.thread(reactor, "background", self._run, self._over)
-        self._stopped = False
+        self._thread = system.thread(reactor, name, self._run, self._over)
+        self._stopped = self._abandoned = False
 
     def submit(self, work: Work, done: ErrorCallback) -> _Task:
         """Queue `work`; after `stop` nothing is begun any more, and nothing called."""
@@ -472,10 +476,15 @@ class FileThread:
         self._stopped = True
         self._thread.stop()
 
+    def abandon(self) -> None:
+        """End the thread after the work that runs now, and drop the queued work."""
+        self._abandoned = True
+        self.stop()
+
     def _run(self, task: _Task) -> None:
         """Run a task, on the thread."""
         with self._lock:
-            if task.state == "withdrawn":
+            if task.state == "withdrawn" or self._abandoned:
                 return
             task.state = "running"
         try:

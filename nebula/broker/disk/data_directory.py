@@ -113,6 +113,8 @@ class DataDirectory:
         """Sync rounds of the journal of terms and votes."""
         self.background = FileThread(reactor, failed, system)
         """Writes the files that no request waits for."""
+        self.removals = FileThread(reactor, failed, system, "removals")
+        """Deletes segments and logs. That can take minutes, so nothing else shares its queue."""
         self._deleted_files = self.disk.deleted_files = DeletedFiles(reactor, system, lambda: self.space.is_scarce)
         self._probe = DiskProbe(reactor, self._lock.rewrite, failed, system, self.slow_syncs)
 
@@ -150,6 +152,7 @@ class DataDirectory:
         """Complete the requested syncs, and end the threads. Blocks for as long as the disk takes."""
         self.log_syncs.stop()
         self.ballot_syncs.stop()
+        self.removals.abandon()  # the next start finds what is left
         self.background.stop()
         self._deleted_files.stop()
         self._probe.stop()

@@ -118,6 +118,8 @@ class ReplicaEnvironment:
     space: DiskSpace = field(default_factory=Unlimited)
     background: Background = field(default_factory=ImmediateBackground)
     """Writes the files that no request waits for."""
+    removals: Background | None = None
+    """Deletes segments and logs. Without it `background` does."""
     journal: JournalSettings = field(default_factory=JournalSettings)
     timers: Timers | None = None
     """Pace the journal's checkpoints. Without them each syncs all its segments at once."""

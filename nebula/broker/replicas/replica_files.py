@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -15,15 +14,16 @@ from nebula.broker.replicas.replica import Replica
 from nebula.model import START, DecodeError, GroupID, Position, TopicPartition, Voter
 from nebula.records.entries import StartRecord
 from nebula.storage import BallotJournal, NebulaLog, SyncMarks
-from nebula.storage.background import BackgroundJob, ErrorCallback, FinishedJob, Work
-from nebula.storage.creation import create_empty_log, is_half_made, log_exists, remove_log
+from nebula.storage.background import Background, BackgroundJob, ErrorCallback, FinishedJob, LogJobs, Work
+from nebula.storage.creation import create_empty_log, is_half_made, log_exists, remove_logs
 from nebula.storage.disk import is_full
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
 
 REMOVALS_PER_TURN = 50
-"""Directories that one background job removes.
-Each takes a millisecond, ten on a busy disk, and longer with large segments."""
+"""Replicas that are closed in one reactor turn, and whose files are then removed together."""
+STEPS_PER_JOB = 8
+"""Syncs or segments in one job of a removal. Each takes up to ten milliseconds, and a stop waits for the job."""
 FREE_AFTER_S, MAX_FREED_AT_ONCE = 30.0, 100
 """Seconds after which nothing that a closed replica had begun is in progress any more,
 and how many are freed in one tick."""
@@ -31,7 +31,6 @@ and how many are freed in one tick."""
 
 class FileRemoval:
     """Deletes the files of closed replicas in the background, because that can take longer than an election timeout.
-    It deletes some at a time, so that checkpoints get their turn on that thread.
 
     A process that ends meanwhile leaves the others. The next start finds them, and that they are not to be here.
     """
@@ -48,6 +47,8 @@ class FileRemoval:
         self._deleting: list[GroupID] = []
         """The groups whose files `_job` deletes; empty if no job is in progress."""
         self._job: BackgroundJob = FinishedJob()
+        self._returning: dict[GroupID, Callable[[], None]] = {}
+        """Groups that are assigned to this node again, and the calls that open them when their old files are gone."""
 
     def __contains__(self, group: GroupID) -> bool:
         return group in self._waiting
@@ -85,8 +86,11 @@ class FileRemoval:
 
     def tick(self) -> None:
         """Begin to delete the next files. To be called until there are none."""
+        if self._returning and self._deleting and self._deleting[0] not in self._returning:
+            self._job.withdraw()
+            self._deleting = []
         if self._waiting and not self._deleting:
-            self._deleting = list(islice(self._waiting, REMOVALS_PER_TURN))
+            self._deleting = list(islice(self._returning or self._waiting, REMOVALS_PER_TURN))
             for group in self._deleting:
                 self.close(group)
             self._job = self._files.remove_soon(self._deleting, self._deleted)
@@ -96,8 +100,19 @@ class FileRemoval:
         if error is not None:
             raise error
         for group in groups:
-            del self._waiting[group]
+            self._gone(group)
+
+    def _gone(self, group: GroupID) -> None:
+        del self._waiting[group]
         self._forget()
+        if group in self._returning:
+            self._returning.pop(group)()
+
+    def postpone(self, group: GroupID, then: Callable[[], None]) -> bool:
+        """If the group's old files are still here, delete them next, call `then` afterwards, and return True."""
+        if group in self._waiting:
+            self._returning[group] = then
+        return group in self._waiting
 
     def _forget(self) -> None:
         if self._forgotten and not self._waiting:
@@ -112,8 +127,32 @@ class FileRemoval:
         if group in self._waiting:
             self.close(group)
             self._files.remove([group])
-            del self._waiting[group]
-            self._forget()
+            self._gone(group)
+
+
+class SteppedRemoval:
+    """A removal whose steps run as a series of short jobs. A `BackgroundJob`."""
+
+    def __init__(self, steps: Iterator[None], background: Background, done: ErrorCallback) -> None:
+        self._steps, self._done = steps, done
+        self._jobs = LogJobs(background)
+        self._is_over = self._is_withdrawn = False
+
+    def resume(self, error: BaseException | None = None) -> None:
+        """Submit the next job, or report the outcome."""
+        if self._is_withdrawn:
+            return
+        if self._is_over or error is not None:
+            self._done(error)
+        else:
+            self._jobs.submit(self._work, self.resume, lambda: None)
+
+    def _work(self) -> None:
+        self._is_over = len(list(islice(self._steps, STEPS_PER_JOB))) < STEPS_PER_JOB
+
+    def withdraw(self) -> None:
+        self._is_withdrawn = True
+        self._jobs.settle()
 
 
 class NewLog(NamedTuple):
@@ -188,6 +227,7 @@ class ReplicaFiles:
                 path,
                 segment_bytes=segment_bytes,
                 background=environment.background,
+                removals=environment.removals,
                 verify=environment.verify,
                 mark=self._marks.of(group),
                 level=environment.level,
@@ -247,14 +287,20 @@ class ReplicaFiles:
 
     def remove(self, groups: Collection[GroupID]) -> None:
         """Delete all files of these groups, also what a crash left of an earlier deletion."""
-        for path in self._layout.logs(self._disk, groups):
-            remove_log(self._disk, path)
+        for _step in self._removal_steps(groups):
+            pass
+
+    def _removal_steps(self, groups: Collection[GroupID]) -> Iterator[None]:
+        yield from remove_logs(self._disk, self._layout.logs(self._disk, groups))
 
     def remove_soon(self, groups: Collection[GroupID], done: ErrorCallback) -> BackgroundJob:
-        """Like `remove`, in the background, and so after the creations that were begun before."""
+        """Like `remove`, in the background, and after the creations that were begun before."""
         for group in groups:
             self._created.pop(group, None)
-        return self._environment.background.submit(partial(self.remove, groups), done)
+        background = self._environment.background
+        removal = SteppedRemoval(self._removal_steps(groups), self._environment.removals or background, done)
+        background.submit(lambda: None, removal.resume)
+        return removal
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:
         """The path of a corrupt replica's log, and its mark (see `storage.durability`)."""

@@ -285,6 +285,10 @@ class Replicas(ReplicaListener):
             logs, lambda error: drain.afterwards(done) if error is None else drain.disk_failed(error)
         )
 
+    def await_removal(self, group: GroupID, then: Callable[[], None]) -> bool:
+        """If the files of an earlier replica of `group` are being deleted, call `then` after that, and return True."""
+        return self._removal.postpone(group, then)
+
     def on_disk(self, group: GroupID, name: str) -> bool:
         """Whether this node has a log of `group`, open or not."""
         return self._files.exist(group, name)

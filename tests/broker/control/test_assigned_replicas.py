@@ -172,6 +172,17 @@ class AssignmentTests(Beside):
             self.node.replicas.tick()
         self.assertEqual((self.opened, len(self.disk.listdir("/d/partitions"))), ([], 1))
 
+    def test_a_replica_that_returns_during_its_removal(self):
+        """If this failed, the event loop would delete the old files itself, or the replica would never be opened."""
+        self.create_slowly()
+        self.background.run()
+        self.node.replicas.delete(1)
+        unlinks = self.disk.operations.get("unlink")
+        self.assignment.open_again(1)
+        self.assertEqual((self.disk.operations.get("unlink"), self.opened), (unlinks, ["t-0", "t-1"]))
+        self.background.run()
+        self.assertEqual(self.opened, ["t-0", "t-1", "t-0"])
+
     def test_a_busy_disk_gets_shorter_turns(self) -> None:
         """If this failed, new files on a slow disk would cost a node its leaderships."""
         self.step_s = 0.4 * SHORT_TURN_S

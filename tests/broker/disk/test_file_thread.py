@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -90,3 +91,19 @@ class ThreadTests(SynchronousTestCase):
         self.thread.submit(lambda: self.seen.append("late"), self.seen.append).withdraw()
         self.reactor.turn()
         self.assertEqual((self.seen, vars(self.thread._thread)["thread"]), (["worked"], None))
+
+    def test_abandoned_work(self) -> None:
+        """If this failed, a stop would wait for all queued removals."""
+        begun = threading.Event()
+
+        def work() -> None:
+            begun.set()
+            while not self.thread._stopped:
+                time.sleep(0.001)
+            self.seen.append("first")
+
+        self.thread.submit(work, self.seen.append)
+        self.thread.submit(lambda: self.seen.append("second"), self.seen.append)
+        begun.wait()
+        self.thread.abandon()
+        self.assertEqual(self.seen, ["first"])

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas import replica_files, replicas
 from nebula.broker.replicas.replica import ReplicaListener
-from nebula.broker.replicas.replica_files import FREE_AFTER_S
+from nebula.broker.replicas.replica_files import FREE_AFTER_S, STEPS_PER_JOB
 from nebula.model import NotLeading, TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
@@ -138,6 +138,37 @@ class FileRemovalTests(SynchronousTestCase):
             self.assertEqual(background.run(), 1)
         self.assertEqual((self.left(), len(node.ballots.ballots), node.replicas.is_changing), (0, 0, False))
 
+    def test_nothing_waits_for_a_removal(self) -> None:
+        """If this failed, new topics, checkpoints or a stop would wait until a large topic's files are gone."""
+        replica = self.node.open(MANY + 1, 1, TopicPartition("large", 0))
+        for _ in range(5 * STEPS_PER_JOB):
+            batch = build_batch([(None, b"v", (), 0)])
+            replica.append(batch, read_header(batch))
+            self.node.run()
+        background, removals = ByHand(), ByHand()
+        node = ManualHost(self.disk, background=background, removals=removals)
+        files = sum(path.endswith(".log") for path in self.disk.by_path())
+        node.replicas.delete(MANY + 1)
+        background.run()
+        for jobs in range(1, 4):
+            removals.work().done(None)
+            left = sum(path.endswith(".log") for path in self.disk.by_path())
+            self.assertEqual((files - left, background.queue), (jobs * STEPS_PER_JOB - 1, []))
+        node.replicas.close()
+        removals.run()
+        self.assertEqual(sum(path.endswith(".log") for path in self.disk.by_path()), left)
+
+    def test_a_returning_replica_is_next(self) -> None:
+        """If this failed, a replica that is moved back here would wait for the removal of all others, or for ever."""
+        background, left = ByHand(), []
+        node = ManualHost(self.disk, background=background)
+        node.replicas.delete(*self.groups)
+        self.assertTrue(node.replicas.await_removal(MANY, lambda: left.append(self.left())))
+        for _ in range(4):
+            node.tick()
+            background.run()
+        self.assertEqual((left, self.left(), node.replicas.await_removal(MANY, self.fail)), ([MANY - 1], 0, False))
+
     def test_one_comes_back_during_the_deletion(self) -> None:
         """If this failed, the background job would delete the new log of a replica that is moved back here."""
         background = ByHand()
@@ -170,5 +201,6 @@ class FileRemovalTests(SynchronousTestCase):
         node = ManualHost(self.disk, background=background)
         node.replicas.delete(1)
         node.replicas.forget([1])
+        background.work().done(None)
         self.assertRaises(OSError, background.queue.pop().done, OSError("failed"))
         self.assertIn(1, node.ballots.ballots)

@@ -7,8 +7,7 @@ from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.replicas.catch_up import CatchUpPacer
 from nebula.raft.leader import Leader
 from nebula.raft.progress import Progress
-from nebula.storage.log import LogStart
-from nebula.storage.sealed import Sealed
+from nebula.storage.log import LogStart, NebulaLog
 from tests.support.mutants.catchers import Test
 from tests.support.mutants.mutation import Mutant
 
@@ -33,9 +32,9 @@ PACING = (
            FetchAttempts._build, " + size * SLICE_US // SLICE_BYTES", "",
            (Test("broker.kafka.test_fetch.LargeFetchTests"),)),
     Mutant("pacing: the reactor deletes segments",
-           LogStart.begin, "retire_soon", "retire",
+           LogStart.begin, "self._obsolete.add(self._files, ", "self._chain.retire(",
            (Test("storage.test_log_start.MovingTests"),)),
-    Mutant("pacing: a withdrawn deletion leaves its files",
-           Sealed.remove_soon, "done, remove)", "done, lambda: None)",
+    Mutant("pacing: an interrupted deletion leaves its files",
+           NebulaLog.__init__, "in found.obsolete:", "in ():",
            (Test("storage.test_log_start.MovingTests"),)),
 )

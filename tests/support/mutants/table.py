@@ -48,7 +48,7 @@ from nebula.raft.leader import Leader
 from nebula.raft.node import RaftNode
 from nebula.raft.tail import Tail
 from nebula.records import compaction
-from nebula.storage import rewriting
+from nebula.storage import creation, rewriting
 from nebula.storage.ballots import BallotJournal
 from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
@@ -305,6 +305,9 @@ DELETION = (
            CompactionPlan.begin, "self.files.disk.replace_file(self.files.layout.cleaning, cleaning.encode())", "pass",
            (Test("storage.test_deletion_limits.CompactionTests.test_a_power_cut_after_a_replacement"),
             Seeds("compaction", (3,)))),
+    Mutant("segments of a deleted log go before its start file",
+           creation.remove_logs, "disk.sync_dir(path)", "pass",
+           (Test("storage.test_durable_on_return.LogTests.test_an_interrupted_removal"),)),
     Mutant("replaced segments go before the new one's name is durable",
            Compaction.take_over, "return lambda: disk.sync_dir(directory)", "return lambda: None",
            (Test("storage.test_deletion_limits.CompactionTests.test_a_power_cut_after_a_replacement"),

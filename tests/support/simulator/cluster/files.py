@@ -4,7 +4,7 @@ Rules, each as strict as some real file system is:
 
 1. A write is in the page cache. Only a sync makes it durable, and a power cut may keep any sectors of the rest.
 2. A name is durable when its directory was synced.
-   Otherwise a power cut keeps the changes of a directory up to some moment, in order.
+   Otherwise a power cut keeps any subset of a directory's changes. Those of one name stay in order.
 3. A sync that fails forgets: the pages count as clean, the next sync succeeds,
    and the cache may drop what the disk does not have.
 4. A process has so many descriptors and no more. A closed one is nobody's file, or another's.
@@ -58,9 +58,15 @@ class Folder:
         self.durable, self.changes = dict(self.entries), []
 
     def crash(self, rng: random.Random) -> None:
-        """Keep the changes up to some moment."""
-        for names in self.changes[: rng.randint(0, len(self.changes))]:
-            _apply(self.durable, names)
+        """Keep some of the changes. One is lost if an earlier change of one of its names is."""
+        lost, count = set[str](), rng.randint(0, len(self.changes))
+        chooser = random.Random(f"{count} {[*map(list, self.changes)]}")
+        kept = set(chooser.sample(range(len(self.changes)), count))
+        for number, names in enumerate(self.changes):
+            if number in kept and lost.isdisjoint(names):
+                _apply(self.durable, names)
+            else:
+                lost.update(names)
         self.entries, self.changes = dict(self.durable), []
 
 

@@ -89,6 +89,7 @@ class SimulatedNode:
             rng=random.Random(world.rng.random()),
             space=self._space,
             background=SimulatedBackground(world.clock, world.rng.random(), self.guarded),
+            removals=SimulatedBackground(world.clock, world.seed + self.boot / 1000, self.guarded),
             journal=world.journal,
             timers=BootClock(world.clock, self.later),
             verify=world.verify,
