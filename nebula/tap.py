@@ -197,6 +197,7 @@ def makeService(options: Options) -> IService:
     gc.disable()  # until `tune_process`: imported objects are never garbage
     from nebula.broker.control.securing import secret_path
     from nebula.broker.node import NebulaNode
+    from nebula.broker.process.ownership import creating_for
     from nebula.broker.process.reactor import tune_process
     from nebula.broker.process.signals import stop_on_signals
     from nebula.broker.process.supervisor import Supervisor
@@ -209,7 +210,9 @@ def makeService(options: Options) -> IService:
         add_standalone_services(node, reactor)
         _watch_event_loop(node, reactor)
         had_secret = bool(secret_path(node.settings) or node.settings.join)
-        node.begin()
+        twistd: Any = options.parent or {}
+        with creating_for(node.settings.data_dir, twistd.get("uid"), twistd.get("gid")):
+            node.begin()
         if node.trust is not None and not had_secret:
             FirstStart(node).setServiceParent(node)
     except StartRefused as refused:

@@ -8,6 +8,7 @@ This package does not depend on topics, replicas or Kafka. Every other layer may
 - `counters`, `limited_warnings`, `logs`: counters for metrics, rate-limited warnings, and log output.
 - `stalls`: event-loop stalls and their causes. `blocked_loop`: disconnects the clients while the loop is blocked.
 - `memory`: the limits of buffers and caches.
+- `ownership`: the owner of the files under `twistd --uid`.
 - `garbage`: when garbage is collected.
 - `signals`: graceful shutdown. `supervisor`: notifications to systemd.
 """
