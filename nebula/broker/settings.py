@@ -58,6 +58,8 @@ NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
 }
 """Type, lowest and highest value of each number.
 Beyond them a node would not work, and the reason would be hard to find."""
+IN_MIB = ("max_memory", "tier_cache")
+"""The numbers that are sizes, and may have a unit."""
 WORDS = {"true": True, "1": True, "yes": True, "on": True, "false": False, "0": False, "no": False, "off": False}
 
 
@@ -250,9 +252,9 @@ class NodeSettings:
     """Maximum number of client connections per IP address (Kafka's max.connections.per.ip).
     0 means half of `max_connections`."""
     max_memory: int = 0
-    """The memory of the node, or of each worker node, in MiB: at least 256. Requests, responses, replication and caches
-    get about half of it. 0 means the limit of the container or cgroup, divided by `workers`. Without such a limit it
-    means 2,048, or the machine's memory if that is less."""
+    """The memory of the node, or of each worker node, in MiB or with a unit, as in `2g`: at least 256 MiB. Requests,
+    responses, replication and caches get about half of it. 0 means the lowest limit of the container or cgroup, divided
+    by `workers`. Without such a limit it means 2,048, or the machine's memory if that is less."""
     open_files: int = 0
     """Maximum number of log files that are open at once. 0 means half of the process's limit of open files."""
     election_timeout: float = 1.0
@@ -517,13 +519,17 @@ def _number(value: Any, name: str) -> int | float:
     A whole number has no decimal point either: `1.000` is a thousand to some people, and 1 to others.
     """
     kind, low, high = NUMBERS[name]
+    unit = " MiB" if name in IN_MIB else ""
+    if unit and (size := re.fullmatch(r"\s*([0-9]{1,12})\s*([mgt])(?:ib?)?\s*", str(value), re.I)):
+        value = int(size[1]) << 10 * "mgt".index(size[2].lower())
     try:
         number = math.nan if isinstance(value, bool) else float(value)
     except (TypeError, ValueError):
         number = math.nan
     if math.isnan(number) or (kind is int and (number % 1 or "." in str(value))):
         what = "an integer" if kind is int else "a number of seconds, such as 90 or 0.5"
+        what = "a whole number of MiB, or a size such as 512m or 2g" if unit else what
         raise StartRefused(f"NEB-1206 {name}: {value!r} is not {what}")
     if not low <= number <= high:
-        raise StartRefused(f"NEB-1206 {name}: must be from {low:,.10g} to {high:,.10g}, not {value}")
+        raise StartRefused(f"NEB-1206 {name}: must be from {low:,.10g} to {high:,.10g}{unit}, not {value}")
     return kind(number)

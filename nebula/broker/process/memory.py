@@ -7,9 +7,11 @@ partitions, groups and producers. That state is never refused for lack of memory
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import product
 from pathlib import Path, PurePosixPath
 
 from nebula.broker.settings import MIN_MEMORY_MIB, NodeSettings
@@ -76,7 +78,10 @@ def cgroup_limits(root: Path = Path("/")) -> Iterator[int]:
         if controllers and "memory" not in controllers.split(","):
             continue
         own = PurePosixPath(name.lstrip("/"))
-        file = "memory.limit_in_bytes" if controllers else "memory.max"
-        for cgroup in (own, *own.parents):  # a container may see its own cgroup as the root
+        files = ("memory.limit_in_bytes", "memory.stat") if controllers else ("memory.max", "memory.high")
+        for cgroup, file in product((own, *own.parents), files):  # a container may see its own cgroup as the root
             with suppress(OSError, ValueError):  # it is not mounted here, or its limit is "max"
-                yield int((root / "sys/fs/cgroup" / controllers / cgroup / file).read_text())
+                text = (root / "sys/fs/cgroup" / controllers / cgroup / file).read_text()
+                # Only this line has the limit of a parent that a container cannot see.
+                inherited = re.search(r"^hierarchical_memory_limit (\d+)$", text, re.M)
+                yield int(inherited[1] if inherited else text)

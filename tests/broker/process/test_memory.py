@@ -29,6 +29,9 @@ class MemoryLimitTests(SynchronousTestCase):
         self.assertEqual(self.limits_in("0::/", {"memory.max": 7}), [7])
         self.assertEqual(self.limits_in("0::/a/b", {"a/b/memory.max": "max", "a/memory.max": 7}), [7])
         self.assertEqual(self.limits_in("3:cpu:/\n4:memory:/docker/1", {"memory/memory.limit_in_bytes": 7}), [7])
+        self.assertEqual(self.limits_in("0::/a", {"a/memory.max": "max", "a/memory.high": 7}), [7])
+        hidden = {"memory/memory.stat": "cache 1\nhierarchical_memory_limit 7\nhierarchical_memsw_limit 9"}
+        self.assertEqual(self.limits_in("4:memory:/task/1", hidden), [7])
         self.assertEqual(list(cgroup_limits(Path(self.mktemp()))), [])
 
     def test_the_default(self):
@@ -44,6 +47,13 @@ class MemoryLimitTests(SynchronousTestCase):
         ):
             self.patch(memory, "cgroup_limits", limits.copy)
             self.assertEqual(MemoryLimits.of(settings(**given)).total >> 20, mib)
+
+    def test_sizes_with_units(self):
+        """If this failed, a size would be misread, or refused without a word about its unit."""
+        for text, mib in ("2g", 2048), ("2Gi", 2048), ("512 MiB", 512), ("1T", 1 << 20), ("300", 300):
+            self.assertEqual(settings(max_memory=text, tier_cache=text).max_memory, mib)
+        for text in "2GB", "1.5g", "2147483648", "2t", "1m", "9" * 5000 + "g":
+            self.assertIn("MiB", str(self.assertRaises(StartRefused, settings, max_memory=text)))
 
     def test_the_tier_cache(self):
         """If this failed, the cache would exceed a small node's memory, or an explicit size would be ignored."""
