@@ -99,8 +99,28 @@ def is_cached(fd: int, offset: int) -> bool:
         if LINUX and hasattr(os, "RWF_NOWAIT"):
             os.preadv(fd, [bytearray(1)], offset, os.RWF_NOWAIT)
     except OSError as error:
+        if error.errno == errno.EOPNOTSUPP:  # as on overlayfs
+            return _is_resident(fd, offset)
         return not isinstance(error, BlockingIOError)
     return True
+
+
+def _is_resident(fd: int, offset: int) -> bool:
+    """Ask mincore(2) about the page of a file's byte. True if it cannot tell."""
+    if (ctypes := _optional("ctypes")) is None:
+        return True
+    try:
+        # ctypes gives the address only of a writable buffer. The mapping is private, and is never accessed.
+        with mmap.mmap(fd, 1, access=mmap.ACCESS_COPY, offset=offset - offset % mmap.PAGESIZE) as page:
+            address, flags = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(page))), ctypes.c_ubyte()
+            return bool(_libc().mincore(address, ctypes.c_size_t(1), ctypes.byref(flags)) or flags.value & 1)
+    except (OSError, ValueError):
+        return True
+
+
+@cache
+def _libc() -> Any:
+    return _optional("ctypes").CDLL(None, use_errno=True)
 
 
 def write_back(fd: int) -> None:
