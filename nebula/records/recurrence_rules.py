@@ -37,6 +37,7 @@ NICKNAMES = {
 }
 ZONE_NAME = re.compile(r"[A-Z][\w+-]{0,30}(/[\w+-]{1,30}){0,2}", re.ASCII)
 """Excludes files such as `localtime`, which differ between nodes."""
+RANGE_TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.I)
 CACHED = 1024
 YEAR_S = 365 * 86_400
 
@@ -54,7 +55,11 @@ class RecurrenceRule(NamedTuple):
 
     @classmethod
     def of_cron(cls, cron: str, zone: str | None = None) -> RecurrenceRule:
-        return cls(" ".join(cron.split()), "UTC" if zone is None else zone)
+        """The rule that a user means. Nodes know a Sunday at the end of a range only as 7."""
+        fields = cron.split()
+        if len(fields) == 5:
+            fields[4] = RANGE_TO_SUNDAY.sub(r"\1-7", fields[4])
+        return cls(" ".join(fields), "UTC" if zone is None else zone)
 
     @classmethod
     def of(cls, headers: Mapping[str, bytes | None]) -> RecurrenceRule:
@@ -104,9 +109,8 @@ def _decoded(cron: bytes | None, zone: bytes | None, every: bytes | None) -> Rec
     if cron is not None and every is None:
         if max(len(cron), len(zone or b"")) > MAX_CRON_LENGTH:
             raise InvalidRule(f"a cron expression or a time zone has at most {MAX_CRON_LENGTH} characters")
-        return RecurrenceRule.of_cron(
-            cron.decode("ascii", "replace"), None if zone is None else zone.decode("ascii", "replace")
-        )
+        expression = " ".join(cron.decode("ascii", "replace").split())
+        return RecurrenceRule(expression, "UTC" if zone is None else zone.decode("ascii", "replace"))
     if every is None or cron is not None or zone is not None:
         raise InvalidRule(f"a recurring schedule needs either the header {CRON}, which may have {ZONE}, or {EVERY}")
     if not (len(every) < 20 and every.isdigit() and int(every) in INTERVALS_MS):

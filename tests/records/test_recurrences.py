@@ -83,6 +83,14 @@ class RuleTests(SynchronousTestCase):
             self.assertRaises(InvalidRule, RecurrenceRule("@daily", zone).first_ms, START)
             self.assertRaises(InvalidRule, RecurrenceRule("@daily", zone).validate, START)
 
+    def test_a_range_of_days_that_ends_on_sunday(self):
+        """If this failed, SAT-SUN would be refused, or be stored in a form that nodes of 0.6.0 cannot evaluate."""
+        for days, stored in ("SAT-SUN", "SAT-7"), ("1,fri-sun", "1,fri-7"), ("6-0", "6-7"), ("SUN-SUN", "SUN-SUN"):
+            rule = RecurrenceRule.of_cron(f"0 0 * * {days}")
+            self.assertEqual(rule.cron, f"0 0 * * {stored}")
+            self.assertEqual(rule.first_ms(3 * 86_400_000), 3 * 86_400_000)  # a Sunday
+        self.assertRaises(InvalidRule, RecurrenceRule.of({"nebula.cron": b"0 0 * * SAT-SUN"}).validate, 0)
+
     def test_round_trip(self):
         """If this failed, a delivered record would carry its rule, and recur when it is scheduled for a retry."""
         for rule in SECOND, RecurrenceRule("@daily", "Asia/Tokyo"):
