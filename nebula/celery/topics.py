@@ -12,14 +12,17 @@ from hashlib import sha256
 from nebula.celery.options import PRIORITIES, log
 from nebula.client import NebulaClient
 from nebula.errors.client import ClientError, InvalidArgument, TopicExists
+from nebula.records.celery_topics import (
+    BINDINGS,
+    BINDINGS_CONFIGS,
+    EXCHANGE_CONFIGS,
+    EXCHANGE_PREFIX,
+    QUEUE_CONFIGS,
+    RESULTS,
+)
 from nebula.records.schedules import target_of
 
 RETRY_S = 0.1
-HOUR_MS = 3_600_000
-QUEUE_CONFIGS = {"retention.ms": -1, "nebula.retention.consumed": "true"}
-"""A task waits for any time, and is deleted when it is finished."""
-EXCHANGE_CONFIGS = {"retention.ms": 24 * HOUR_MS, "segment.ms": HOUR_MS}
-"""A day is the default of Celery's `result_expires`."""
 MAX_NAME_LENGTH = 150
 """With a namespace and all prefixes, a name of this length still fits a topic's 249 characters."""
 
@@ -45,7 +48,7 @@ class NamespaceTopics:
             )
         self._client = client
         self.prefix = f"{namespace}."
-        self.bindings_name = f"{self.prefix}_bindings"
+        self.bindings_name = self.prefix + BINDINGS
         self._creating: set[str] = set()
         client._core.cluster.may_create = target_of  # the broker would give any other topic the wrong configs
 
@@ -64,11 +67,11 @@ class NamespaceTopics:
     def exchange(self, exchange: str, wait: bool = True) -> str:
         """The topic for the private queues of an exchange.
         The exchange without a name carries the results of ``rpc://``."""
-        suffix = f"_exchange.{escaped(exchange)}" if exchange else "_results"
+        suffix = EXCHANGE_PREFIX + escaped(exchange) if exchange else RESULTS
         return self._ensure(self.prefix + suffix, EXCHANGE_CONFIGS, wait)
 
     def bindings(self) -> str:
-        return self._ensure(self.bindings_name, {"cleanup.policy": "compact"}, True)
+        return self._ensure(self.bindings_name, BINDINGS_CONFIGS, True)
 
     def _ensure(self, topic: str, configs: Mapping[str, object], wait: bool) -> str:
         """Create a missing topic. Without `wait`, that happens in the background."""

@@ -105,6 +105,11 @@ def unmatchable_topic(name: str, for_prefix: str) -> str:
     return f"{name!r} is not a valid topic name, so the ACL would never match. {advice}."
 
 
+def bare_user(text: str) -> str:
+    """A user's name, which may be given as its principal: `User:alice` is alice."""
+    return text[len("user:") :] if text.lower().startswith("user:") else text
+
+
 def parse_rules(
     user: str, operations: str, kind: str, name: str | None, prefix: bool, deny: bool, host: str
 ) -> list[Acl]:
@@ -116,8 +121,8 @@ def parse_rules(
         if deny or not name.isascii():  # nobody would notice that it denies nothing
             raise click.UsageError(futile)
         click.echo(futile, err=True)
-    if user.lower().startswith("user:"):  # in other letters it would be a kind that no client has
-        user = "User:" + user[len("user:") :]
+    if (bare := bare_user(user)) != user:  # in other letters it would be a kind that no client has
+        user = f"User:{bare}"
     return [Acl(principal(user), each, kind, name, prefix, not deny, host) for each in parse_operations(operations)]
 
 

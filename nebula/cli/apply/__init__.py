@@ -13,6 +13,7 @@ run plans nothing, and an interrupted run is finished by the next.
 - `declaration`: the content of a file. `parsing` reads and validates it, and `locations` finds the line of a mistake.
 - `current`: the cluster's state, read with the `StateReader` of backups. `export` writes it as a file.
 - `plan`: the difference between the two, as ordered changes. It makes no requests.
+  `own_access` refuses a plan that would lock out its user.
 - `execution`: lets the cluster validate a plan, and carries it out, with the requests of a restore (`ClusterAccess`).
 
 Two runs at once do not lock each other out. If their files differ, one of them reports that the cluster does not match.

@@ -18,8 +18,9 @@ from nebula.cli.apply.declaration import Declaration, Mistake
 from nebula.cli.apply.execution import execute_step, in_steps, validate_plan
 from nebula.cli.apply.export import export_state
 from nebula.cli.apply.locations import find_line, format_path
+from nebula.cli.apply.own_access import check_own_access
 from nebula.cli.apply.parsing import InvalidToml, normalize_text, parse_declaration, parse_toml
-from nebula.cli.apply.plan import ClusterChange, Step, check_own_access, plan_changes
+from nebula.cli.apply.plan import ClusterChange, Step, plan_changes
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
@@ -85,8 +86,8 @@ def _describe_mistake(name: str, text: str, mistake: Mistake) -> str:
 
 def _show_plan(cluster: ClusterAccess, file: Declaration, prune: bool, yes: bool, output: str) -> list[ClusterChange]:
     """Plan, validate and print the changes. :raises Mistake: one is not possible."""
-    plan = plan_changes(file, read_declared(cluster, file, prune), prune)
-    check_own_access(file, plan.changes, os.environ.get("NEBULA_USER", ""))
+    plan = plan_changes(file, state := read_declared(cluster, file, prune), prune)
+    check_own_access(file, state.acls or (), plan.changes, os.environ.get("NEBULA_USER", ""))
     validate_plan(cluster, plan.changes, needs_permissions=yes)
     if output == "json":
         show([_json_row(change) for change in plan.changes], output)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
 from typing import Any
 
+from nebula.cli.acl import bare_user
 from nebula.cli.apply.current import CurrentState
 from nebula.cli.apply.declaration import DEFAULT_ENTITY, ENTITY_KEYS, Mistake
 from nebula.cli.apply.locations import toml_key, toml_string
-from nebula.cli.apply.parsing import parse_acls
+from nebula.cli.apply.parsing import parse_declaration, parse_toml
 from nebula.client import Acl
 from nebula.cluster.access.acls import ANYWHERE
 from nebula.cluster.config_units import SIZES, TIMES
@@ -35,9 +37,10 @@ def _tables(state: CurrentState) -> Iterator[list[str]]:
         own = {key: value for key, value in topic.configs.items() if key not in SET_BY_NEBULA}
         yield [f"[topics.{toml_key(name)}]", *counts, *(f"configs.{line}" for line in _settings(own))]
     for name, configs in sorted(state.groups.items()):
-        yield [f"[groups.{toml_key(name)}]", *(f"configs.{line}" for line in _settings(configs))]
+        lines = [f"[groups.{toml_key(name)}]", *(f"configs.{line}" for line in _settings(configs))]
+        yield _if_valid(lines, "A file cannot have this group:")
     for name in sorted(state.users):
-        yield [f"[users.{toml_key(name)}]"]
+        yield _if_valid([f"[users.{toml_key(name)}]"], "A file cannot have this user:")
     yield from _acl_tables(state.acls or ())
     if state.acls is not None and not state.acls:
         yield ["[[acls]]"]
@@ -47,7 +50,19 @@ def _tables(state: CurrentState) -> Iterator[list[str]]:
         names = {kind: DEFAULT_ENTITY if name is None else name for kind, name in entity}
         keys = {key: names[kind] for key, kind in ENTITY_KEYS.items() if kind in names}
         numbers = {key: str(int(value) if float(value).is_integer() else value) for key, value in values.items()}
-        yield ["[[quotas]]", *_pairs(keys), *_settings(numbers)]
+        if (user := keys.get("user")) and bare_user(user) != user:
+            keys["user"] = f"User:{user}"
+        lines = ["[[quotas]]", *_pairs(keys), *_settings(numbers)]
+        yield _if_valid(lines, "A file cannot have this quota, and --prune removes it:")
+
+
+def _if_valid(lines: list[str], otherwise: str) -> list[str]:
+    """The lines of a table, as comments if a file cannot have it. Other tools accept more names."""
+    try:
+        parse_declaration(parse_toml("\n".join(lines)), Path(), {})
+    except Mistake:
+        return [f"# {line}" for line in (otherwise, *lines)]
+    return lines
 
 
 def _acl_tables(acls: Iterable[Acl]) -> Iterator[list[str]]:
@@ -61,12 +76,7 @@ def _acl_tables(acls: Iterable[Acl]) -> Iterator[list[str]]:
         table |= {} if acl.kind == "cluster" else {"name": acl.name}
         table |= {key: True for key, is_set in (("prefix", acl.prefix), ("deny", not acl.allow)) if is_set}
         table |= {} if acl.host == ANYWHERE else {"host": acl.host}
-        lines = ["[[acls]]", *_pairs(table)]
-        try:
-            parse_acls(table, ())
-        except Mistake:  # other tools accept such ACLs
-            lines = [f"# {line}" for line in ("A file cannot have this ACL, and --prune removes it:", *lines)]
-        yield lines
+        yield _if_valid(["[[acls]]", *_pairs(table)], "A file cannot have this ACL, and --prune removes it:")
 
 
 def _settings(values: Mapping[str, str]) -> Iterator[str]:

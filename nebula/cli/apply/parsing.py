@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import click
 
 from nebula.addresses import plain_address
-from nebula.cli.acl import CURLY, parse_rules, refuse_unseen, unmatchable_topic
+from nebula.cli.acl import CURLY, bare_user, parse_rules, refuse_unseen, unmatchable_topic
 from nebula.cli.apply.declaration import (
     DEFAULT_ENTITY,
     ENTITY_KEYS,
@@ -255,6 +255,8 @@ def _password(name: str, table: dict[str, Any], path: KeyPath, folder: Path, env
     """The password of a user; None if the file names no source for it."""
     if problem := user_name_error(name):
         raise Mistake(path, problem)
+    if bare_user(name) != name:
+        raise Mistake(path, f"Give the user's name without its prefix: {bare_user(name)}")
     variable, file = (_optional(table, path, key, str) for key in ("password_env", "password_file"))
     if variable is not None and file is not None:
         raise Mistake(path, "Give either password_env or password_file, not both")
@@ -287,10 +289,10 @@ def _read_password(folder: Path, file: str, path: KeyPath) -> str:
 
 def _acls(document: dict[str, Any]) -> dict[Acl, KeyPath]:
     keys = ("user", "operations", "kind", "name", "prefix", "deny", "host")
-    return {acl: path for table, path in _entries(document, "acls", keys) for acl in parse_acls(table, path)}
+    return {acl: path for table, path in _entries(document, "acls", keys) for acl in _parse_acls(table, path)}
 
 
-def parse_acls(table: dict[str, Any], path: KeyPath) -> list[Acl]:
+def _parse_acls(table: dict[str, Any], path: KeyPath) -> list[Acl]:
     """The ACLs of one entry, one for each operation. :raises Mistake: they are invalid, or could never match."""
     user, kind = (_name(table, path, key, is_required=True) or "" for key in ("user", "kind"))
     name, host = _name(table, path, "name"), _name(table, path, "host") or ANYWHERE
@@ -299,6 +301,10 @@ def parse_acls(table: dict[str, Any], path: KeyPath) -> list[Acl]:
         raise Mistake(path, "The key operations is missing")
     if kind.lower() == "topic" and name and (problem := unmatchable_topic(name, "set prefix = true")):
         raise Mistake((*path, "name"), problem)
+    if name and name != EVERY and name.endswith("*"):
+        raise Mistake(
+            (*path, "name"), "A * within a name is no wildcard. To match a prefix, omit it and set prefix = true"
+        )
     if kind.lower() == "cluster" and name not in (None, THE_CLUSTER):
         raise Mistake((*path, "name"), "The cluster has no name. Remove this key")
     if prefix and name == EVERY:
@@ -339,10 +345,16 @@ def _entity(table: dict[str, Any], path: KeyPath) -> Entity:
     parts: dict[str, str | None] = {}
     for key, kind in ENTITY_KEYS.items():
         name = _optional(table, path, key, str)
+        if name and key == "user":
+            name = bare_user(name) or " "  # the prefix alone is refused below
         if name == DEFAULT_ENTITY:
             parts[kind] = None
+        elif name == "<default>":
+            raise Mistake((*path, key), f'Write "{DEFAULT_ENTITY}" for the default quota')
         elif name is not None:
-            parts[kind] = _address(name, (*path, key)) if kind == IP else name and _name(table, path, key)
+            if name and kind != IP:
+                _check_name(key, name, (*path, key))
+            parts[kind] = _address(name, (*path, key)) if kind == IP else name
     if not parts:
         raise Mistake(path, 'Give a user, a client or an ip. "*" selects the default quota')
     return tuple(sorted(parts.items()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
 from typing import Any, TypeVar
@@ -21,6 +21,7 @@ from nebula.cluster.configs import DELETION_PROTECTION, RESTORING, SET_BY_NEBULA
 from nebula.cluster.group_configs import validate_group
 from nebula.cluster.mirrors import MIRROR
 from nebula.errors.words import format_count
+from nebula.records.celery_topics import BINDINGS, celery_configs
 from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, topic_name_part
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
@@ -92,26 +93,6 @@ def plan_changes(file: Declaration, state: CurrentState, prune: bool) -> ApplyPl
     return ApplyPlan(sorted(changes, key=lambda change: change.step), list(planner.notes()))
 
 
-def check_own_access(file: Declaration, changes: Iterable[ClusterChange], user: str) -> None:
-    """:raises Mistake: a change would lock out the `user` who makes it, so that no rerun could finish or undo it."""
-
-    def may_change_acls(acl: Acl, *principals: str) -> bool:
-        return acl.allow and acl.kind == "cluster" and acl.operation in ("alter", "all") and acl.principal in principals
-
-    own = f"User:{user}"
-    keeps_access = any(may_change_acls(acl, own, "User:*") for acl in file.acls or ())
-    for change in changes:
-        if change.step is Step.SET_PASSWORDS and change.name == user:
-            advice = "Change it with `nebula user passwd`"
-            raise Mistake(change.path, f"The command runs as this user, and a new password would lock it out. {advice}")
-        if change.step is Step.REMOVE_ALLOWING_ACLS and not keeps_access and may_change_acls(change.value, own):
-            raise Mistake(
-                change.path,
-                f"The command runs as {user}, and --prune would remove its own ACL ({change.detail}). "
-                "Add that user's ACLs to the file, or run the command as another user",
-            )
-
-
 class Planner:
     """Yields the changes of each section."""
 
@@ -157,7 +138,14 @@ class Planner:
         if declared is None:
             return topic.configs
         kept = {key: value for key, value in topic.configs.items() if not self._prune or key in SET_BY_NEBULA}
-        return kept | _topic_configs_of_workers(name, topic.configs) | declared.configs
+        return kept | self._configs_of_workers(name, topic.configs) | declared.configs
+
+    def _configs_of_workers(self, name: str, now: Configs) -> dict[str, str]:
+        """The configs that workers and Celery have given a topic. A namespace of Celery is known by its bindings."""
+        namespace, _, rest = name.partition(".")
+        is_celerys = rest and (namespace == "celery" or f"{namespace}.{BINDINGS}" in self._state.topics)
+        own = {key: text for key, text in celery_configs(rest).items() if now.get(key) == text} if is_celerys else {}
+        return own | _topic_configs_of_workers(name, now)
 
     def topics(self) -> Iterator[ClusterChange]:
         for name, declared in self._file.topics.items():
@@ -184,7 +172,7 @@ class Planner:
             raise Mistake(path, str(wrong)) from None
 
     def _topic_configs(self, name: str, declared: DeclaredTopic, topic: ExistingTopic) -> Iterator[ClusterChange]:
-        if not (edits := self._edits(topic.configs, _topic_configs_of_workers(name, topic.configs) | declared.configs)):
+        if not (edits := self._edits(topic.configs, self._configs_of_workers(name, topic.configs) | declared.configs)):
             return
         path, own = ("topics", name), edited(topic.configs, edits)
         self._check_together(path, own)

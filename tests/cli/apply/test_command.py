@@ -109,7 +109,13 @@ class CommandTests(FakeClusterCase):
         os.environ["NEBULA_USER"] = "ci"
         self.apply(1, acl_entry(), "--prune --yes", "would remove its own ACL (allow all on cluster)")
         self.apply(10, '[[acls]]\nuser = "ci"\noperations = ["alter"]\nkind = "cluster"', "--prune --check")
+        denial = '[[acls]]\nuser = "*"\noperations = ["all"]\nkind = "cluster"\ndeny = true\n'
+        self.apply(1, denial, "--yes", "line 1", "(deny all on cluster) would lock it out")
+        self.apply(10, denial + 'host = "127.0.0.9"', "--check")
+        self.acls.append(Acl("User:ci", "alter-configs", "topic", "t", True))
+        self.apply(1, denial.replace("*", "ci").replace("true", "false") + "[topics.t1]", "--prune", "topic prefix t)")
         os.environ["NEBULA_USER"] = "admin"
+        self.apply(10, denial, "--check")
         self.apply(10, acl_entry(), "--prune --check", "- acl User:ci")
 
     def test_passwords_are_compared_with_the_credentials(self):

@@ -8,6 +8,7 @@ from nebula.cli.apply.export import export_state
 from nebula.cli.apply.plan import Step, plan_changes
 from nebula.client import Acl
 from nebula.cluster.config_edits import topic_defaults
+from nebula.records.celery_topics import celery_configs
 from tests.cli.apply.files import acl_entry, declare
 
 TIER = "quick"
@@ -206,3 +207,23 @@ class ExportTests(SynchronousTestCase):
         state = cluster(acls={READ, READ._replace(name="t*")})
         self.assertIn('# name = "t*"', export_state(state))
         self.assertEqual([*declare(export_state(state)).acls], [READ])
+
+
+class NameTests(SynchronousTestCase):
+    def test_an_export_can_be_applied(self):
+        """If this failed, a name from another tool would hide text, make the file invalid, or change its meaning."""
+        limit, rate = {"share.delivery.count.limit": "3"}, {"producer_byte_rate": 1.0}
+        quotas = {(("user", name),): rate for name in ("User:a", "<default>", "b")}
+        state = cluster(
+            groups={"a\u202eb": limit, "c\x01": limit, "\U000e0001": limit}, users={"User:a"}, quotas=quotas
+        )
+        text = export_state(state)
+        self.assertTrue(text.replace("\n", "").isprintable())
+        self.assertEqual(changes(text, state), [])
+
+    def test_the_configs_of_celerys_topics_are_kept(self):
+        """If this failed, --prune would let waiting tasks expire."""
+        topics = {f"{space}.{rest}": celery_configs(rest) for space in ("celery", "shop") for rest in ("q", "_results")}
+        topics |= {"shop._bindings": celery_configs("_bindings"), "other.q": celery_configs("q")}
+        text = "".join(f'[topics."{name}"]\n' for name in topics)
+        self.assertEqual([each.name for each in changes(text, cluster(topics=topics), prune=True)], ["other.q"])

@@ -1,0 +1,19 @@
+"""The configs of the topics that the Celery transport creates. `nebula apply` needs them without Celery."""
+
+from __future__ import annotations
+
+HOUR_MS = 3_600_000
+BINDINGS, RESULTS, EXCHANGE_PREFIX = "_bindings", "_results", "_exchange."
+"""Names within a namespace. All other topics hold queues."""
+QUEUE_CONFIGS = {"retention.ms": "-1", "nebula.retention.consumed": "true"}
+"""A task waits for any time, and is deleted when it is finished."""
+EXCHANGE_CONFIGS = {"retention.ms": str(24 * HOUR_MS), "segment.ms": str(HOUR_MS)}
+"""A day is the default of Celery's `result_expires`."""
+BINDINGS_CONFIGS = {"cleanup.policy": "compact"}
+
+
+def celery_configs(name: str) -> dict[str, str]:
+    """The configs of a topic, by its name without the namespace."""
+    if name == BINDINGS:
+        return BINDINGS_CONFIGS
+    return EXCHANGE_CONFIGS if name == RESULTS or name.startswith(EXCHANGE_PREFIX) else QUEUE_CONFIGS
