@@ -20,12 +20,14 @@ from click.core import ParameterSource
 
 from nebula.addresses import text_of
 from nebula.cli import contexts
+from nebula.cli.output import printable
 
 PARAMETER = "brokers"
 COMMAND = re.compile(
-    r"`nebula (?P<quoted>[^`\n]+)`|(?<![\w`/.-])nebula (?P<words>[a-z-]+(?: [a-z-]+)?)(?=(?P<rest>.{0,10}))"
+    r"""`nebula (?P<quoted>(?:'[^'\n]*'|"'"|"(?!'")|[^`'"\n])+)`"""
+    r"|(?<![\w`/.-])nebula (?P<words>[a-z-]+(?: [a-z-]+)?)(?=(?P<rest>.{0,10}))"
 )
-"""A command in backticks, or the first words of one without them."""
+"""A command in backticks, whose quoted arguments may have backticks too, or the first words of one without them."""
 OTHER_CLUSTER = ("login", "log")
 """The commands whose -b is not the cluster that has given the advice, or not a context."""
 NAMES_CLUSTER = re.compile(r" (-b|--brokers|--help)\b")
@@ -68,6 +70,8 @@ class Invocation:
         self.given = ""
         """The text of -b or NEBULA_BROKERS."""
         self.stderr: AdviceStream | None = None
+        self.verbatim: set[str] = set()
+        """Texts of users that look like advice."""
 
     def option(self) -> str:
         """The value for -b; empty if a command without it cannot reach another cluster."""
@@ -128,14 +132,25 @@ def print_cluster(only_after_dry_run: bool = False) -> None:
             click.echo(f"cluster: {current.cluster()}", err=True)
 
 
+def verbatim(text: str) -> str:
+    """Make a user's text printable, and keep `with_cluster` from changing the commands that it mentions."""
+    text = printable(text)
+    if _running and "nebula " in text:
+        _running[-1].verbatim.add(text)
+    return text
+
+
 def with_cluster(text: str) -> str:
     """The text, with -b in each `nebula` command that could otherwise reach another cluster."""
     current = _running[-1] if _running and "nebula " in text else None
     if current is None or not (option := current.option()):
         return text
     flag = f"-b {shlex.quote(option)}"
+    kept = [range(*found.span()) for each in current.verbatim for found in re.finditer(re.escape(each), text)]
 
     def add_flag(found: re.Match[str]) -> str:
+        if any(found.start() in each for each in kept):
+            return found[0]
         words = (found["quoted"] or found["words"]).split(" ")
         count = 0 if NAMES_CLUSTER.search(found[0] + (found["rest"] or "")) else current.command_words(words)
         if count and found["quoted"]:

@@ -7,6 +7,7 @@ from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from nebula.cli import report_paths
+from nebula.cli.advice import verbatim
 from nebula.cli.findings import Finding
 from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
@@ -60,7 +61,7 @@ def describe_failures(group: str, failures: GroupFailures) -> Iterator[str]:
         errors = failures["errors"][:LISTED_ERRORS]
         width = len(f"{errors[0]['letters']:,}") if errors else 0
         for row in errors:
-            yield f"  {row['letters']:{width},}  {row['error'] if row['pattern'] else 'other errors'}"
+            yield f"  {row['letters']:{width},}  {verbatim(row['error'] or '') if row['pattern'] else 'other errors'}"
         if errors and (rest := failures["dead_letters"] - sum(row["letters"] for row in errors)):
             yield f"  and {rest:,} more"
         yield _resend_advice(group, failures)

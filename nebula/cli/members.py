@@ -344,8 +344,12 @@ def spread(yes: bool, brokers: Any) -> int:
             replica_moves.start(client, moves)
             replica_moves.watch(lambda: len(client.moving().keys() & moves.keys()), "spreading")
             replica_moves.verify_moved(client, moves)
+    if down := [each.name for each in known if not each.up and not each.drained]:
+        click.echo(
+            f"nodes that are down get no replicas: {join_names(down)}. Start them, and rerun the command", err=True
+        )
     if not moves:
-        click.echo("all partitions are spread as far as possible", err=True)
+        click.echo(f"all partitions are spread as far as possible{' without them' if down else ''}", err=True)
     else:
         count = format_count(len(moves), "partition")
         click.echo(f"{count} {'spread' if yes else 'would be spread; add --yes to do it'}", err=True)

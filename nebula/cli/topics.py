@@ -426,6 +426,8 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
         replica_moves.start(client, moves)
         replica_moves.watch(lambda: len(client.moving().keys() & turns.keys()), f"moving {name}")
         replica_moves.verify_moved(client, moves)
+        if topic not in client.topics(internal=True):
+            raise click.ClickException(f"{topic} was deleted during the move")
     click.echo(f"{name} is on {', '.join(word.strip() for word in nodes.split(','))}", err=True)
 
 

@@ -5,6 +5,7 @@ import re
 import sys
 
 from nebula.cli import contexts
+from nebula.cli.advice import verbatim
 from nebula.errors.client import InvalidRequest
 from tests.cli.fake_cluster import ADDRESS, FakeClusterCase, partition
 from tests.cli.running import nebula
@@ -35,6 +36,7 @@ class AdviceTests(FakeClusterCase):
         for text, expected in (
             ("Run `nebula topic delete orders`.", "Run `nebula topic delete orders -b standby`."),
             ("`nebula doctor`, `nebula members`", "`nebula doctor -b standby`, `nebula members -b standby`"),
+            ("`nebula explain 'a`b'\"'\"'c'`", "`nebula explain 'a`b'\"'\"'c' -b standby`"),
             ("Run: nebula members remove n1.", "Run: nebula members remove -b standby n1."),
             ("nebula explain orders; nebula upgrade", "nebula explain -b standby orders; nebula upgrade -b standby"),
         ):
@@ -45,6 +47,15 @@ class AdviceTests(FakeClusterCase):
             "nebula topic delete: wrong. Try: nebula topic delete --help",
         ):
             self.assertEqual(self.advised(text, "-b", "standby"), text)
+
+    def test_a_users_text_stays_as_it_is(self):
+        """If this failed, the text of a handler's exception would be changed."""
+
+        def fail(*_args, **_more):
+            raise InvalidRequest(f"{verbatim('try `nebula topic list`')}; `nebula doctor`")
+
+        self.responses["describe_topics"] = self.responses["topics"] = fail
+        self.assertIn("try `nebula topic list`; `nebula doctor -b ", nebula("topic", "list", "-b", ADDRESS).err)
 
     def test_the_cluster_is_named_if_there_is_another(self):
         """If this failed, advice would depend on a variable that was set once, or on a later `context use`."""

@@ -231,7 +231,8 @@ class BalanceTests(FakeClusterCase):
         self.nodes[1]["rack"] = self.nodes[2]["rack"] = "a"
         for unusable in ({"state": "away"}, {"drained": True}):
             self.add_node(3, rack="b", **unusable)
-            self.expect(0, "members spread --yes", "as far as possible")
+            ran = self.expect(0, "members spread --yes", "as far as possible")
+            self.assertEqual("down get no replicas: n3" in ran.err, "state" in unusable)
         self.add_node(3, rack="b")
         self.expect(0, "members spread", "1 partition would be spread")
         self.responses["moving"] = in_turn({}, {TP: None}, {})

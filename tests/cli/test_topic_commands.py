@@ -216,6 +216,11 @@ class MoveTests(TopicCase):
         self.expect(0, "topic move orders-0 n1", "is on n1", changes=None)
         self.assertEqual(states, [])
 
+    def test_a_topic_that_is_deleted_meanwhile(self):
+        """If this failed, the command would report the new nodes of a topic that no longer exists."""
+        self.responses["moving"] = lambda: self.topics.clear() or {}
+        self.expect(1, "topic move orders n1", "was deleted", without=["is on"], changes=None)
+
     def test_every_partition_of_a_large_topic_moves(self):
         """If this failed, partitions at the boundary of a request would stay behind."""
         self.topics["orders"] = [partition(number) for number in range(201)]
