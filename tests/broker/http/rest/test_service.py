@@ -53,6 +53,14 @@ class OpenClusterTests(SettingsCase):
         cluster.state.level = HTTP_DATA_OPT_IN
         self.assertEqual([self.status_with(**insecure), self.status_with(**insecure, http_data="off")], [200, 403])
 
+    def test_only_an_upgrade_from_0_2_0_warns(self):
+        """If this failed, a new cluster would warn about a release that it never ran, or an upgraded one not at all."""
+        self.patch(service.RestService, "log", log := mock.Mock())
+        for level, warnings in (HTTP_DATA_OPT_IN, 0), (HTTP_DATA, 1):
+            self.node.cluster.state.level = level
+            self.status_with(insecure=True, **OWN_LISTENER)
+            self.assertEqual(log.warn.call_count, warnings)
+
     def test_responses_of_the_registry(self):
         """If this failed, Confluent's clients would misread a response, or an oversized request would be parsed."""
         self.assertEqual(self.json(VERSION)["version"], __version__)
