@@ -61,12 +61,16 @@ class StaticTests(SynchronousTestCase):
     def test_defaults(self) -> None:
         """If this failed, what nobody has set would look as if somebody had,
         or show another value than the one in force."""
-        found = described(ManualBroker(), "offsets.retention.minutes", "group.max.size", "log.dirs")
-        for name, value in (
-            ("offsets.retention.minutes", "10080"),
-            ("group.max.size", "2000"),
-            ("log.dirs", "data_n1"),
-        ):
+        expected = {
+            "offsets.retention.minutes": "10080",
+            "group.max.size": "2000",
+            "log.dirs": "data_n1",
+            "log.retention.hours": "168",
+            "transaction.max.timeout.ms": "900000",
+            "num.network.threads": "1",
+        }
+        found = described(ManualBroker(), *expected)
+        for name, value in expected.items():
             self.assertEqual(found[name]["value"], value)
             self.assertEqual(sources(found[name]), [(value, SOURCE_DEFAULT)])
 

@@ -21,6 +21,7 @@ from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_limits import usual_configs
+from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.operations import AdminOperations
@@ -31,7 +32,16 @@ from nebula.broker.settings import DEPRECATED_NAMES, SETTABLE, NodeSettings, set
 from nebula.cluster.access.acls import Operation
 from nebula.cluster.access.acls import Resource as Resource
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.config_edits import BROKER, CLUSTER, OPERATIONS, Edit, apply_edits, topic_defaults, validate_topic
+from nebula.cluster.config_edits import (
+    BROKER,
+    CLUSTER,
+    OPERATIONS,
+    Edit,
+    apply_edits,
+    in_force,
+    topic_defaults,
+    validate_topic,
+)
 from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, LETTERS_TO, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
@@ -321,6 +331,11 @@ class ConfigApi:
         yield "offsets.topic.replication.factor", "short", str(min(3, max(1, nodes))), False
         yield "delete.topic.enable", "boolean", "true", False
         yield "socket.request.max.bytes", "int", str(MAX_FRAME), False
+        yield "num.network.threads", "int", "1", False
+        yield "transaction.max.timeout.ms", "int", str(MAX_TRANSACTION_TIMEOUT_MS), False
+        retention_ms = int(in_force(CLUSTER["log.retention.ms"], self.cluster.state.cluster_configs))
+        hours = -1 if retention_ms < 0 else min(-(-retention_ms // 3_600_000), (1 << 31) - 1)
+        yield "log.retention.hours", "int", str(hours), False
 
     async def incremental_alter_configs(
         self, body: bodies.IncrementalAlterConfigsRequest, version: int, caller: Caller
