@@ -524,7 +524,7 @@ class LagWatch:
         key = replica.group, offset, replica.log.compacted
         if (written_ms := self._timestamps.get(key)) is None:
             for _ in range(MAX_MARKERS):
-                if (batch := self._batch_at(replica, offset)) is None:
+                if not (batch := self._batch_at(replica, offset)):
                     return 0.0
                 header = read_header(batch)
                 if header.count and not header.is_control:
@@ -535,14 +535,14 @@ class LagWatch:
                 self._timestamps.put(key, written_ms)
         return max(0.0, (self._clock.wall_ms() - written_ms) / 1000) if written_ms >= 0 else None
 
-    def _batch_at(self, replica: Replica, offset: Offset) -> Buffer | None:
-        """The committed batch at `offset`. Questions are sorted, so it is often the previous one."""
+    def _batch_at(self, replica: Replica, offset: Offset) -> Buffer:
+        """The committed batch at `offset`, or no bytes. Questions are sorted, so it is often the previous one."""
         log, (previous_log, offsets, batch) = (replica.group, replica.log.compacted), self._previous_batch
         if log == previous_log and offset in offsets:
             return batch
         chunks = replica.log.read_records_at(offset, 1, replica.records_end) if offset < replica.records_end else []
         if not chunks:
-            return None
+            return b""
         self._previous_batch = log, range(offset + 1, read_header(chunks[0]).end_offset), chunks[0]
         return chunks[0]
 
