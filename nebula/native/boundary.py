@@ -334,6 +334,8 @@ class Released(NamedTuple):
     """The bytes that the fast path has counted for this connection in the commit budget."""
     credit: int = 0
     """The unused part of its latest grant."""
+    was_refused: bool = False
+    """Whether the fast path has returned it. Otherwise Python has taken it back."""
 
 
 # ── waits ───────────────────────────────────────────────────────────────────────────────────────────────────────────

@@ -82,7 +82,7 @@ class ReplicaService(NodeService):
         why_not = _why_no_fast_path(settings, reactor)
         self.fast_path_status = _fast_path_status(why_not)
         if not why_not:
-            fast_path = FastPath(host.replicas, host.drain, peers, data.log_syncs, env.clock.seconds, env.clock.wall_ms)
+            fast_path = FastPath(host.replicas, host.drain, peers, data.log_syncs, env.clock, env.clock.wall_ms)
             peers.attach_to(fast_path)
             reactor.wait_in(fast_path)
 

@@ -7,7 +7,7 @@ codes.
 - `host`: assembles this package and the coordinators.
 - `server`: client connections and response ordering. `connection`: the interface that other modules use.
   `connection_limits`: connection counts, timeouts and shutdown. `request_memory`: the memory of large requests.
-  `client_sockets`: clients on the fast path, and pending responses.
+  `client_sockets`: clients on the fast path, and pending responses. `revocations`: whose grants a change withdraws.
   `response_memory`: the memory of all responses.
 - `auth`: authentication, authorization and the audit log. `quotas`: usage per client, and throttling.
 - `operations`: reports and orders, which have no Kafka API. `audited_changes`: what each API has changed.

@@ -24,6 +24,7 @@ from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
+from nebula.broker.kafka.revocations import GrantScope, Revocations
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
@@ -52,12 +53,14 @@ if TYPE_CHECKING:
 MAX_SKIPPED_REQUESTS = 63
 """A client whose requests the fast path could not handle is attached less and less often,
 down to once in this many requests."""
+MAX_SKIPPED_S = 5.0
+"""A client with few requests is attached again after this time."""
 PERMIT_RETRY_S = 1.0
 """Seconds for which a client's requests do not wait for a permit after it got none.
 Small transactions of KIP-890 never get one."""
-SILENT_S = 3.0
-"""A client without a whole request for so long is taken back,
-because Python watches idle and stuck clients (`IdleClients`)."""
+MAX_SILENT_TICKS = 3
+"""A client without a whole request for so many ticks is taken back, because Python watches idle and stuck clients
+(`IdleClients`). Ticks are counted, since clients cannot complete a request while the node is paused."""
 
 
 @dataclass(slots=True)
@@ -68,6 +71,9 @@ class AttachedClient:
     refund: Callable[[int], None] | None
     """Refunds the unused part of the advance on the client's quota."""
     session: Session | None
+    scopes: list[GrantScope]
+    has_valid_grants: bool = True
+    silent_ticks: int = 0
     request_count: int = 0
     """The requests that the fast path had handled at the last tick."""
     was_held: bool = False
@@ -95,6 +101,7 @@ class ClientSockets:
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:
             fast_path.current_rules = shortcut.current_rules
+            fast_path.rules_changed = partial(self._withdraw_grants, fast_path, shortcut.revocations)
             fast_path.partitions.find_topic = shortcut.find_topic
             fast_path.request_held = partial(self._request_held, fast_path, shortcut)
 
@@ -111,7 +118,7 @@ class ClientSockets:
 
     def offer(self, connection: RespondingConnection) -> None:
         """Let the fast path handle the next requests of a client whose produce request or fetch Python has handled."""
-        if connection.writable.skipped:
+        if connection.writable.skipped and self._reactor.seconds() < connection.writable.skipped_until:
             connection.writable.skipped -= 1
         elif self._fast_path is not None:
             self._fast_path.offer(connection, partial(self._attach, self._fast_path, connection))
@@ -121,6 +128,14 @@ class ClientSockets:
         assert self._fast_path is not None
         credit, connection.account.credit = connection.account.credit, 0
         self._fast_path.grant_credit(self._attached[connection].fd, credit)
+
+    def _withdraw_grants(self, fast_path: FastPath, revocations: Revocations, changed_topics: list[str]) -> None:
+        """Withdraw the clients that the latest changes of the cluster concern."""
+        revocation = revocations.check(changed_topics)
+        for client in self._attached.values() if revocation else ():
+            if any(map(revocation.concerns, client.scopes)):
+                client.has_valid_grants = False
+                fast_path.withdraw(client.fd)
 
     def _request_held(
         self, fast_path: FastPath, shortcut: ProduceShortcut, connection: RespondingConnection, request: PermitRequest
@@ -142,30 +157,36 @@ class ClientSockets:
         Deferred.fromCoroutine(obtain())
 
     def _attach(self, fast_path: FastPath, connection: RespondingConnection) -> None:
-        writable = connection.writable
+        writable, now = connection.writable, self._reactor.seconds()
         if connection.account.stalled:  # the fast path would let it fill the budget again
             return
         endpoint = connection.endpoint()
         if endpoint is None:
-            writable.skipped = MAX_SKIPPED_REQUESTS
+            writable.skip(MAX_SKIPPED_REQUESTS, now)
             return
         session = connection.fetch_session if writable.is_fetching else None
-        fetcher = None
+        if session is not None and session.requests:  # its next fetch has arrived, and is offered in its turn
+            return
+        fetcher, scopes = None, []
         if session is not None and self._fetches is not None:
-            fetcher = self._fetches.hand_over(fast_path.partitions, session, connection.caller(connection.client_id))
+            caller = connection.caller(connection.client_id)
+            fetcher = self._fetches.hand_over(fast_path.partitions, session, caller)
+            scopes.append(self._fetches.scope(session, caller))
         if writable.is_fetching and fetcher is None:
-            writable.back_off()
+            writable.back_off(now)
             return
         advance = self._shortcut.allowance(connection) if self._shortcut is not None else None
         allowance, refund = advance or (NEVER, None)
         if not allowance and fetcher is None:
-            writable.skipped = MAX_SKIPPED_REQUESTS
+            writable.skip(MAX_SKIPPED_REQUESTS, now)
             return
         grants = writable.granted(fast_path.rules, writable.identity)
         setup = ConnectionSetup(
             endpoint, CLIENT, grants=grants, identity=writable.identity, allowance=allowance, fetcher=fetcher
         )
-        self._attached[connection] = AttachedClient(endpoint.fd, refund, session)
+        if writable.scope is not None:
+            scopes.append(writable.scope)
+        self._attached[connection] = AttachedClient(endpoint.fd, refund, session, scopes)
         if session is not None:
             session.take_back = connection.detach
         fast_path.attach_connection(connection, setup, partial(self._released, fast_path, connection))
@@ -177,14 +198,16 @@ class ClientSockets:
             assert self._fast_path is not None
             count = self._fast_path.request_count(client.fd)
             if count > client.request_count:
-                client.request_count = count
+                client.request_count, client.silent_ticks = count, 0
                 connection.asked = now
                 if client.session is None:
                     self._budget.note_producer(connection.account)
                 elif self._fetches is not None:
                     self._fetches.sessions.touch(client.session)
-            elif now - connection.asked >= SILENT_S:
-                connection.detach()
+                continue
+            client.silent_ticks += 1
+            if client.silent_ticks >= MAX_SILENT_TICKS:
+                self._fast_path.withdraw(client.fd)
 
     def _released(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:
         """Take over the session and the pending responses of a connection that returns to Python."""
@@ -205,12 +228,14 @@ class ClientSockets:
             if ack.response or not ack.has_response:
                 self._await_commits(fast_path, connection, acks)
                 acks = []
+        if client.has_valid_grants:
+            connection.writable.renew(fast_path.rules)
         identity = released.ungranted_identity
         was_granted = identity is not None and self._grant(fast_path, connection, identity, released.received)
         if was_granted or handled or client.was_held or connection.account.wanted:
             connection.writable.skipped = connection.writable.backoff = 0
-        else:
-            connection.writable.back_off()
+        elif released.was_refused:
+            connection.writable.back_off(self._reactor.seconds())
 
     def _await_commits(self, fast_path: FastPath, connection: RespondingConnection, acks: list[PendingAck]) -> None:
         """Send the response to one produce request when its batches are committed."""
@@ -333,7 +358,9 @@ class WritableTopics:
         "identity",
         "is_fetching",
         "next_permit_at",
+        "scope",
         "skipped",
+        "skipped_until",
     )
 
     def __init__(self) -> None:
@@ -344,6 +371,8 @@ class WritableTopics:
         self.identity = b""
         self.caller: Caller | None = None
         """The holder of the grants."""
+        self.scope: GrantScope | None = None
+        """What the grants cover; None if there are none."""
         self.is_fetching = False
         """Whether the connection was offered to the fast path after a fetch request."""
         self.next_permit_at = 0.0
@@ -352,16 +381,26 @@ class WritableTopics:
         self.backoff = 0
         """The number of requests until the connection is next offered to the fast path,
         and the previous such interval."""
+        self.skipped_until = 0.0
 
-    def back_off(self) -> None:
-        self.skipped = self.backoff = min(MAX_SKIPPED_REQUESTS, 2 * self.backoff + 1)
+    def skip(self, requests: int, now: float) -> None:
+        """Let Python handle the next requests."""
+        self.skipped, self.skipped_until = requests, now + MAX_SKIPPED_S
+
+    def back_off(self, now: float) -> None:
+        self.backoff = min(MAX_SKIPPED_REQUESTS, 2 * self.backoff + 1)
+        self.skip(self.backoff, now)
+
+    def renew(self, rules: object) -> None:
+        """Record that the grants still hold under these rules."""
+        self._granted_at = rules
 
     def granted(self, rules: object, identity: bytes) -> Grants:
         """Return the grants for requests with this identity. They hold while the fast path's `rules` stay the same."""
         if (self._granted_at, self.identity) != (rules, identity):
             self._granted_at = rules
             self.identity = identity
-            self._grants = {}
+            self._grants, self.scope = {}, None
         return self._grants
 
     def allows(self, topic: Topic, rules: int) -> bool:
@@ -391,6 +430,7 @@ class ProduceShortcut:
     ) -> None:
         self._budget = budget
         self.obtain_permit = obtain_permit
+        self.revocations = Revocations(cluster, authorizer)
         self._cluster, self._replicas, self._authorizer = cluster, replicas, authorizer
         self._quotas, self._wall_ms = quotas, wall_ms
 
@@ -461,6 +501,11 @@ class ProduceShortcut:
             if not known.accepts_produce:
                 return False
             grants[TopicGrant.key(name, topic_id)] = TopicGrant(name.encode() or topic_id, known.groups)
+            scope = connection.writable.scope
+            names = frozenset((topic.name, *(scope.topics if scope is not None else ())))
+            connection.writable.scope = GrantScope(
+                caller.principal, caller.client_id or "", Operation.WRITE, names, transaction
+            )
         return len(grants) > count
 
     def _may_write(self, connection: RespondingConnection, topic: Topic) -> bool:

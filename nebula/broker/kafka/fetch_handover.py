@@ -1,8 +1,8 @@
 """Hands a consumer's partitions to the fast path after Python has served a fetch, and takes its session back later.
 
 The fast path serves a consumer only while nothing needs a decision: the client may read all of its topics, no quota
-applies to it, and this node leads all of its partitions. A change of ACLs, quotas or topics takes every client back
-(`FastPath.prepare`).
+applies to it, and this node leads all of its partitions. A change of any of these withdraws it
+(`revocations.py`).
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.fetch_sessions import FetchedPartition, Session, Sessions
 from nebula.broker.kafka.quotas import ClientQuotas
+from nebula.broker.kafka.revocations import GrantScope
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -76,6 +77,12 @@ class FetchHandover:
             response_limit=caller.connection.max_response_bytes(),
             positions=[_position(*row) for row in rows],
         )
+
+    def scope(self, session: Session, caller: Caller) -> GrantScope:
+        """Return what the fast path serves for a session that is handed over."""
+        topics = (self._cluster.topic(fetched.name, fetched.topic_id) for fetched in session.topics.values())
+        names = frozenset(topic.name for topic in topics if topic is not None)
+        return GrantScope(caller.principal, caller.client_id or "", Operation.READ, names)
 
     def take_back(self, session: Session, released: Released) -> None:
         """Apply the requests that the fast path has served to the session."""

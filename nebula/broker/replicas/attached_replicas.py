@@ -95,8 +95,8 @@ class FastPathTopic(NamedTuple):
         """Return whether this is still true of the topic."""
         if topic is None:
             return self.configs is None
-        same_size = len(topic.partitions) == len(self.groups)
-        return topic.configs is self.configs and topic.topic_id == self.topic_id and same_size
+        groups = tuple([each.group for each in topic.partitions])
+        return topic.configs is self.configs and topic.topic_id == self.topic_id and groups == self.groups
 
 
 class AttachedReplica(NamedTuple):
@@ -153,17 +153,20 @@ class AttachedReplicas:
             known = self._topics[name] = FastPathTopic.of(self.find_topic(name))
         return known
 
-    def check_topics(self) -> None:
-        """Detach the leaders of the topics that the controller's latest commands have changed."""
+    def check_topics(self) -> list[str]:
+        """Detach the leaders of the topics that the controller's latest commands have changed, and name these."""
+        changed = []
         for name, known in list(self._topics.items()):
             topic = self.find_topic(name)
             if known.describes(topic):
                 continue
             del self._topics[name]
+            changed.append(name)
             for group in {*known.groups, *(each.group for each in (topic.partitions if topic is not None else ()))}:
                 replica = self._replicas.groups.get(group)
                 if replica is not None and replica.leads:
                     self.detach(replica)
+        return changed
 
     # ── Python changes a replica ──────────────────────────────────────────────────────────────────────────────────────
 
@@ -225,12 +228,14 @@ class AttachedReplicas:
 
     def make_readable(self, replica: Replica) -> None:
         """Let the fast path serve fetches of a leader."""
+        if replica.group in self.readable and replica.group not in self._commit_changed:
+            return
         self.readable.add(replica.group)
         self.led[replica.group] = replica
         self._report_commit(replica)
 
     def forget_leader(self, replica: Replica) -> None:
-        """Forget a detached replica that leads no more. No client may be attached."""
+        """Forget a detached replica that leads no more. No client may wait for it any more."""
         del self.led[replica.group]
         self._commit_changed.pop(replica.group, None)
         self.readable.discard(replica.group)

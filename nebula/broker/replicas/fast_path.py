@@ -6,8 +6,10 @@ and `attached_replicas.py` attaches replicas. Without the fast path everything w
 is the reference.
 
 Python makes every decision. It handles a connection's first request for a topic, checks ACLs and quotas, and then
-attaches the connection. A change of ACLs or of a topic returns the connections to Python. C handles only the common
-case, and leaves other work to Python with the request unread.
+attaches the connection. C handles only the common case, and leaves other work to Python with the request unread.
+
+A change of an ACL, a quota, a topic or a leader *withdraws* the clients that it concerns: C serves them no more from
+that moment, and they return to Python one time slice after another.
 
 There is one write path. Python checks offset commits, transaction states and queue acknowledgements, and submits their
 batches to the next wait. C replicates, writes and syncs them together with the clients' batches. Queues also have a
@@ -28,8 +30,9 @@ from twisted.logger import Logger
 
 from nebula import native
 from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram, Sample
-from nebula.broker.process.turns import BUSY_TURN_S
+from nebula.broker.process.turns import BUSY_TURN_S, SlicedQueue
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.drain import Drain
@@ -100,14 +103,14 @@ class FastPath:
         drain: Drain,
         links: PeerLinks,
         syncs: GroupCommit,
-        seconds: Callable[[], float],
+        clock: Clock,
         wall_ms: Callable[[], int],
     ) -> None:
         self._replicas = replicas
         self._drain = drain
         self._links = links
         self._syncs = syncs
-        self._seconds = seconds
+        self._seconds = clock.seconds
         self._wall_ms = wall_ms
         self._extension: Any = native.EXTENSION
         if mismatches := boundary.mismatches(self._extension.boundary_fields()):
@@ -123,8 +126,11 @@ class FastPath:
         self.current_rules: Callable[[], object] = lambda: None
         """Set by the Kafka server, which knows the cluster's state."""
         self.rules: object = None
-        """How far the cluster's state was applied, and whether ACLs were checked,
-        when the clients' grants were last withdrawn."""
+        """How far the cluster's state was applied, and whether ACLs were checked, at the last check of the grants."""
+        self.rules_changed: Callable[[list[str]], None] = lambda _topics: None
+        """Set by the Kafka server. It gets the topics that have changed, and calls `withdraw`."""
+        self._returning = SlicedQueue(clock)
+        """The clients that the fast path serves no more, and that wait for Python."""
         self.permits: dict[int, TransactionPermit] = {}
         """Set by the transaction coordinators, which also keep it current."""
         self.request_held: Callable[[Any, PermitRequest], None] = lambda connection, _request: connection.take_back()
@@ -161,7 +167,12 @@ class FastPath:
         """Take back the requests that wait for a replica that leads no more. Python refuses them."""
         self.detach(replica)
         if replica.group in self.partitions.led:
-            self.take_clients_back()
+            producers, consumers = self._extension.remove_clients(self._handle, replica.group)
+            for fd in consumers:
+                self._returning.add(self._return_call(fd))
+            for fd in producers:
+                if fd in self.clients:
+                    self._take_back(fd)
             replica.refresh()
             self.partitions.forget_leader(replica)
 
@@ -279,6 +290,21 @@ class FastPath:
         if received:
             connection.take_up(received)
 
+    def withdraw(self, fd: int) -> None:
+        """Serve no further request of a client, and return it to Python in this turn or one of the next."""
+        if self._extension.suspend(self._handle, fd):
+            self._returning.add(self._return_call(fd))
+
+    def _return_call(self, fd: int) -> Callable[[], None]:
+        """Return a call that lets Python continue with a client, unless that was taken back meanwhile."""
+        attachment = self._connections[fd]
+
+        def return_to_python() -> None:
+            if self._connections.get(fd) is attachment:
+                attachment[0].returned(self._release(fd))
+
+        return partial(self._call_safely, return_to_python)
+
     def take_clients_back(self) -> None:
         while self.clients:
             self._take_back(next(reversed(self.clients)))
@@ -311,8 +337,7 @@ class FastPath:
         rules = self.current_rules()
         if rules != self.rules:  # ACLs, quotas, topics and configs may have changed
             self.rules = rules
-            self.take_clients_back()
-            self.partitions.check_topics()
+            self.rules_changed(self.partitions.check_topics())
         self._check_writable()
         now = self._seconds()
         self.partitions.attach_detached(now, is_turn_busy=now - self.woke_at > BUSY_TURN_S)
@@ -412,11 +437,9 @@ class FastPath:
     def _take_over(self, report: WaitReport, error: OSError | None) -> None:
         leftovers = [(kind, fd, self._connections[fd][0], payload) for kind, fd, payload in report.leftovers]
         self.partitions.refresh_urgent(report.urgent)
-        returned = [
-            (connection, self._release(fd))
-            for kind, fd, connection, _payload in leftovers
-            if kind == boundary.LEFTOVER_CONNECTION and fd in self._connections
-        ]
+        ended = [row[1] for row in leftovers if row[0] == boundary.LEFTOVER_CONNECTION and row[1] in self._connections]
+        clients = [self._return_call(fd) for fd in ended if fd in self.clients]
+        peers = [(self._connections[fd][0], self._release(fd)) for fd in ended if fd not in self.clients]
         for kind, fd, connection, payload in leftovers:
             if kind in (boundary.LEFTOVER_UNSENT, boundary.LEFTOVER_ENCRYPTED):
                 if fd in self._connections:
@@ -434,8 +457,10 @@ class FastPath:
                 self.request_held(connection, PermitRequest._make(payload))
             elif kind == boundary.LEFTOVER_BUDGET and fd in self.clients:
                 self.budget_exceeded(connection, payload)
-        for connection, received in returned:
+        for connection, received in peers:
             connection.returned(received)
+        for call in clients:
+            self._returning.call(call)
 
 
 def _decompress(codec: int, records: bytes) -> bytes | None:

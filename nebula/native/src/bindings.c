@@ -289,6 +289,32 @@ PYTHON_FUNCTION(grant_credit) {
     return none_or_exception();
 }
 
+/* suspend(fast_path, fd): no further request of the client is handled. Returns false if that was so before. */
+PYTHON_FUNCTION(suspend) {
+    Connection *connection = connection_argument(fast_path_argument("suspend", args, nargs, 2), args);
+    if (!connection) {
+        return NULL;
+    }
+    bool was_served = !connection->is_returned;
+    connection_suspend(connection);
+    return PyLong_FromLongLong(was_served);
+}
+
+/* remove_clients(fast_path, group), for a partition that leads no more, returns two lists of descriptors: the producers
+   that wait for it, which Python has to release at once, and the consumers that this call has suspended. */
+PYTHON_FUNCTION(remove_clients) {
+    FastPath *fp = fast_path_argument("remove_clients", args, nargs, 2);
+    Partition *partition = partition_argument(fp, args);
+    if (PyErr_Occurred()) {
+        return NULL;
+    }
+    PyObject *clients = Py_BuildValue("(NN)", produce_list_clients(fp, partition), fetch_remove_readers(partition));
+    if (partition) {
+        partition_free_if_unused(fp, partition);
+    }
+    return clients;
+}
+
 /* request_count(fast_path, fd) returns how many requests of a client were handled. */
 PYTHON_FUNCTION(request_count) {
     Connection *connection = connection_argument(fast_path_argument("request_count", args, nargs, 2), args);
@@ -310,6 +336,7 @@ PYTHON_FUNCTION(release) {
         .allowance = connection->allowance,
         .uncommitted = connection->uncommitted,
         .credit = connection->credit,
+        .was_refused = connection->is_returned && !connection->is_suspended,
         .ungranted_identity = new_reference(ungranted ? ungranted : Py_None),
     };
     fetcher_release(fp, connection, &released);

@@ -179,7 +179,8 @@
     X(int64_t, session_epoch)         \
     X(PyObject *, positions)          \
     X(int64_t, uncommitted)           \
-    X(int64_t, credit)
+    X(int64_t, credit)                \
+    X(int64_t, was_refused)
 
 #define JournalLease_FIELDS(X) \
     X(int64_t, fd)             \

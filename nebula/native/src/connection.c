@@ -54,6 +54,11 @@ void connection_return(FastPath *fp, Connection *connection) {
     }
 }
 
+void connection_suspend(Connection *connection) {
+    connection->is_suspended |= !connection->is_returned;
+    connection->is_returned = true;
+}
+
 static size_t max_frame_size(const Connection *connection) {
     return connection->kind == CLIENT ? MAX_CLIENT_FRAME : MAX_PEER_FRAME;
 }

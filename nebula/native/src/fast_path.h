@@ -200,8 +200,9 @@ struct Connection {
     Endpoint endpoint;
     ConnectionKind kind;
     int64_t sender;
-    bool is_writable; /* Python has nothing to send on it */
-    bool is_returned;
+    bool is_writable;   /* Python has nothing to send on it */
+    bool is_returned;   /* no further request is handled; Python releases it in this turn or a later one */
+    bool is_suspended;  /* Python has caused that */
     bool filled_buffer; /* the last read did */
     double heard_at;    /* since the last report; otherwise 0 */
 
@@ -412,12 +413,16 @@ void connection_send(FastPath *fp, Connection *connection, const struct iovec *p
 /* Takes over `payload`. */
 void leave_to_python(FastPath *fp, LeftoverKind kind, const Connection *connection, PyObject *payload);
 void connection_return(FastPath *fp, Connection *connection);
+/* The same between waits, for a connection that Python is going to release. */
+void connection_suspend(Connection *connection);
 
 /* produce.c */
 
 /* Accepts a request whole, or returns false and changes no partition. The connection may be held then. */
 bool produce_take_request(FastPath *fp, Connection *connection, Reader request);
 void produce_send_responses(FastPath *fp);
+/* Returns the descriptors of the clients that wait for a commit of the partition. */
+PyObject *produce_list_clients(const FastPath *fp, const Partition *partition);
 /* Returns a list of PendingAck and forgets them. */
 PyObject *produce_release(FastPath *fp, Connection *connection);
 
@@ -516,6 +521,8 @@ PYTHON_FUNCTION(add_connection);
 PYTHON_FUNCTION(set_writable);
 PYTHON_FUNCTION(resume);
 PYTHON_FUNCTION(grant_credit);
+PYTHON_FUNCTION(suspend);
+PYTHON_FUNCTION(remove_clients);
 PYTHON_FUNCTION(request_count);
 PYTHON_FUNCTION(release);
 PYTHON_FUNCTION(simulate);

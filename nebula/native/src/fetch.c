@@ -35,10 +35,25 @@ static void set_active(Fetcher *fetcher, FetchRow *row, bool is_active) {
     }
 }
 
+/* Searches the shorter list. Consumers name their partitions in about the same order in each request. */
 static FetchRow *find_row(const Connection *connection, const Partition *partition) {
-    for (size_t i = 0; partition && i < partition->readers.count; i++) {
-        if (partition->readers.items[i]->connection == connection) {
-            return partition->readers.items[i];
+    Fetcher *fetcher = connection->fetcher;
+    if (!partition) {
+        return NULL;
+    }
+    if (partition->readers.count < fetcher->rows.count) {
+        for (size_t i = 0; i < partition->readers.count; i++) {
+            if (partition->readers.items[i]->connection == connection) {
+                return partition->readers.items[i];
+            }
+        }
+        return NULL;
+    }
+    for (size_t i = 0; i < fetcher->rows.count; i++) {
+        size_t at = (fetcher->next_row + i) % fetcher->rows.count;
+        if (fetcher->rows.items[at]->partition == partition) {
+            fetcher->next_row = at + 1;
+            return fetcher->rows.items[at];
         }
     }
     return NULL;
@@ -152,8 +167,10 @@ void fetcher_free(FastPath *fp, Connection *connection) {
     VECTOR_REMOVE(fp->woken_fetchers, connection);
     for (size_t i = 0; i < fetcher->rows.count; i++) {
         FetchRow *row = fetcher->rows.items[i];
-        VECTOR_REMOVE(row->partition->readers, row);
-        partition_free_if_unused(fp, row->partition);
+        if (row->partition) {
+            VECTOR_REMOVE(row->partition->readers, row);
+            partition_free_if_unused(fp, row->partition);
+        }
         free(row);
     }
     clear_reference(&fetcher->setup.client_id);
@@ -180,6 +197,19 @@ void fetch_wake_readers(FastPath *fp, Partition *partition) {
             fetch_wake(fp, row->connection);
         }
     }
+}
+
+PyObject *fetch_remove_readers(Partition *partition) {
+    PyObject *descriptors = PyList_New(0);
+    while (partition && partition->readers.count) {
+        FetchRow *row = partition->readers.items[--partition->readers.count];
+        row->partition = NULL;
+        if (!row->connection->is_returned) {
+            connection_suspend(row->connection);
+            append_new(descriptors, PyLong_FromLongLong(row->connection->endpoint.fd));
+        }
+    }
+    return descriptors;
 }
 
 /* Reads up to the topics. Returns false unless the request continues what Python has attached. */

@@ -7,8 +7,8 @@
  */
 struct FetchRow {
     Connection *connection;
-    Partition *partition;
-    PyObject *topic; /* the name or id, borrowed from the fetcher's grants */
+    Partition *partition; /* NULL after `fetch_remove_readers` */
+    PyObject *topic;      /* the name or id, borrowed from the fetcher's grants */
     int32_t index;
     int32_t leader_epoch;
     int32_t last_fetched_epoch;
@@ -42,6 +42,7 @@ typedef struct {
 struct Fetcher {
     FetcherSetup setup; /* it owns the objects, except the positions; the epoch is that of the next request */
     FetchRows rows;
+    size_t next_row; /* after the one that was last looked up */
     size_t active_count;
     /* Without a session: the rows of the request, in its order. With one: those that may have something to report. */
     FetchRows listed;
@@ -66,10 +67,13 @@ void fetcher_free(FastPath *fp, Connection *connection);
 bool fetch_take_request(FastPath *fp, Connection *connection, Reader request);
 void fetch_wake(FastPath *fp, Connection *connection);
 void fetch_wake_readers(FastPath *fp, Partition *partition);
+/* Suspends the consumers of a partition, which can then be freed before they are released. Returns their descriptors.
+ */
+PyObject *fetch_remove_readers(Partition *partition);
 
 /* fetch_response.c */
 
-/* Responds to the fetches that have enough records or have expired. */
+/* Responds to the fetches that have enough records or have expired, for one time slice. The others stay woken. */
 void fetch_send_responses(FastPath *fp);
 
 /* fetch_read.c */

@@ -9,7 +9,11 @@ enum {
     PREFERRED_REPLICA_VERSION = 11,
     /* A response has at most so many bytes of records, and one larger first batch. Clients fetch the rest next. */
     MAX_RESPONSE_BYTES = 8 << 20,
+    FETCHES_PER_TIME_CHECK = 8,
 };
+
+/* A turn sends responses up to three times, which together take TIME_SLICE_S of process/turns.py. */
+static const double TIME_SLICE_S = 0.001;
 
 typedef struct {
     int64_t limit;      /* bytes of records that may follow */
@@ -256,12 +260,21 @@ void fetch_send_responses(FastPath *fp) {
     if (fp->now >= fp->next_deadline) {
         wake_expired(fp);
     }
-    for (size_t i = 0; i < fp->woken_fetchers.count; i++) {
-        Connection *connection = fp->woken_fetchers.items[i];
+    Connections *woken = &fp->woken_fetchers;
+    double slice_ends_at = woken->count > FETCHES_PER_TIME_CHECK ? fp->io->now(fp) + TIME_SLICE_S : INFINITY;
+    size_t done = 0;
+    while (done < woken->count) {
+        Connection *connection = woken->items[done++];
         connection->fetcher->is_woken = false;
         if (!connection->is_returned && !has_failed(fp)) {
             respond_if_due(fp, connection);
         }
+        if (done % FETCHES_PER_TIME_CHECK == 0 && fp->io->now(fp) >= slice_ends_at) {
+            break;
+        }
     }
-    fp->woken_fetchers.count = 0;
+    woken->count -= done;
+    if (woken->count) {
+        memmove(woken->items, woken->items + done, woken->count * sizeof *woken->items);
+    }
 }

@@ -290,7 +290,8 @@ static void run_turn(FastPath *fp, const struct epoll_event *events, size_t coun
 static int timeout_ms(const FastPath *fp, double deadline) {
     double seconds = MIN_OF(deadline, fp->next_deadline) - fp->now;
     bool awaits_frame = fp->deferred_bytes && fp->journal.has_lease && !fp->journal.bytes_in_flight;
-    bool has_work = fp->needs_python || fp->in_turn.count || fp->resumed.count || awaits_frame;
+    bool has_work =
+        fp->needs_python || fp->in_turn.count || fp->resumed.count || fp->woken_fetchers.count || awaits_frame;
     return has_work || seconds <= 0 ? 0 : (int)(seconds * 1000 + 0.999);
 }
 

@@ -27,6 +27,8 @@ static PyMethodDef methods[] = {
     METHOD(set_writable),
     METHOD(resume),
     METHOD(grant_credit),
+    METHOD(suspend),
+    METHOD(remove_clients),
     METHOD(request_count),
     METHOD(release),
     METHOD(simulate),

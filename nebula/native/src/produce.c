@@ -392,6 +392,26 @@ void produce_send_responses(FastPath *fp) {
     fp->with_pending_acks.count = kept;
 }
 
+static bool waits_for(const Connection *connection, const Partition *partition) {
+    for (size_t i = 0; i < connection->waiting.count; i++) {
+        if (connection->waiting.items[i].partition == partition) {
+            return true;
+        }
+    }
+    return false;
+}
+
+PyObject *produce_list_clients(const FastPath *fp, const Partition *partition) {
+    PyObject *descriptors = PyList_New(0);
+    for (size_t i = 0; partition && partition->pending_acks && i < fp->with_pending_acks.count; i++) {
+        const Connection *connection = fp->with_pending_acks.items[i];
+        if (waits_for(connection, partition)) {
+            append_new(descriptors, PyLong_FromLongLong(connection->endpoint.fd));
+        }
+    }
+    return descriptors;
+}
+
 PyObject *produce_release(FastPath *fp, Connection *connection) {
     PyObject *pending = PyList_New(0);
     const uint8_t *response = connection->responses.data;

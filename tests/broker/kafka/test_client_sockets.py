@@ -10,6 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 from termios import FIONREAD
+from types import SimpleNamespace
 from typing import Any, cast
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -109,8 +110,9 @@ class SocketCase(SynchronousTestCase):
         vars(self.leader)["outbound"] = lambda _to, _bulk: None  # Python feeds the followers
         syncs, server, links = GroupCommit(self.reactor), self.leader.server, cast(Any, self.leader)
         self.addCleanup(syncs.stop)
+        clock = SimpleNamespace(seconds=self.leader.clock.seconds, at_turn_end=self.reactor.at_turn_end)
         self.fast_path = self.reactor.fast_path = FastPath(
-            self.leader.replicas, self.leader.drain, links, syncs, self.leader.clock.seconds, self.leader.wall_ms
+            self.leader.replicas, self.leader.drain, links, syncs, clock, self.leader.wall_ms
         )
         server.share_with(self.fast_path)
         server.sockets = ClientSockets(
@@ -409,6 +411,7 @@ class ClientSocketsTests(SocketCase):
         or compacted topics would go the slow way."""
         (client,) = self.connect(1)
         self.leader.submit(SetConfigs(TOPIC, {"cleanup.policy": "compact", "max.message.bytes": "200"}))
+        self.turn()
         keyed, keyless, late = (b"k", b"v", (), 1000), (None, b"v", (), 1000), (b"k", b"v", (), 1 << 33)
         for records, code in (
             ([keyed, keyless], errors.INVALID_RECORD),
@@ -454,8 +457,9 @@ class ClientSocketsTests(SocketCase):
         busy, stuck = self.connect(2)
         stuck.socket.send(stuck.request()[:-1])
         self.assertEqual(self.publish(busy), (0, True))
-        self.patch(client_sockets, "SILENT_S", 0.0)
-        self.leader.server.sockets.tick()
+        for _ in range(client_sockets.MAX_SILENT_TICKS + 1):
+            self.leader.server.sockets.tick()
+            self.assertEqual(self.publish(busy), (0, True))
         self.assertEqual(
             [(each.take_back is None, each.task() is not None) for each in self.leader.server.connections],
             [(False, False), (True, True)],

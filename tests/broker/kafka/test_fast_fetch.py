@@ -11,8 +11,10 @@ from typing import Any
 
 from nebula import wire
 from nebula.broker.control import controller
+from nebula.broker.kafka.client_sockets import MAX_SKIPPED_REQUESTS, MAX_SKIPPED_S
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.cluster.access.quotas import FETCHED, AlterQuotas
+from nebula.cluster.commands import SetConfigs
 from nebula.model import Position, TopicPartition
 from nebula.raft.messages import Vote
 from nebula.records.batch import TRANSACTIONAL, read_header, walk
@@ -143,7 +145,7 @@ class FastFetchTests(SocketCase):
                 asked = {
                     at: offset for at, offset in offsets.items() if not step or at == WIDE[0] or rng.random() < 0.8
                 }
-                slow.connection.writable.skipped = 9
+                slow.connection.writable.skip(9, self.leader.clock.seconds())
                 if rng.random() < 0.2:
                     fast.connection.detach()
                 (rows, was_fast), expected = fast.fetch(asked), slow.fetch(asked)
@@ -307,7 +309,50 @@ class FastFetchTests(SocketCase):
         consumer = self.attached({self.here: 0})
         consumer.send({self.here: 0}, max_wait_ms=60_000)
         self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
+        self.leader.run()
+        self.turn()
         self.assertEqual((consumer.rows() or {})[self.here]["error_code"], errors.NOT_LEADER_OR_FOLLOWER)
+
+    def test_a_lost_leadership_concerns_only_its_consumers(self) -> None:
+        """If this failed, one election would send all consumers of a node to Python at once."""
+        concerned, other = self.attached({self.here: 0, WIDE[0]: 0}, session=True), self.attached({WIDE[0]: 0})
+        self.leader.replica.step(VOTERS[2], Vote(9, Position(8, 50)))
+        self.leader.run()
+        self.append(WIDE[0])
+        self.assertEqual(list(self.fast_path.clients.values()), [other.connection])
+        rows, _was_fast = concerned.fetch({self.here: 0, WIDE[0]: 0})
+        self.assertEqual((rows[self.here]["error_code"], ends(rows[WIDE[0]])), (errors.NOT_LEADER_OR_FOLLOWER, [1]))
+
+    def test_a_change_concerns_only_its_consumers(self) -> None:
+        """If this failed, every command of the controller would send all consumers of a node to Python at once."""
+        first, second = self.attached({WIDE[0]: 0}), self.attached({WIDE[4]: 0})
+        self.leader.create("new")
+        self.turn()
+        self.assertEqual(list(self.fast_path.clients.values()), [first.connection, second.connection])
+        self.leader.submit(SetConfigs("a", {"retention.ms": "1000000"}))
+        self.turn()
+        self.assertEqual(list(self.fast_path.clients.values()), [second.connection])
+        self.assertEqual([first.fetch({WIDE[0]: 0})[1] for _ in range(2)], [False, True], "it does not back off")
+
+    def test_a_withdrawn_consumer_gets_nothing_while_it_waits_for_python(self) -> None:
+        """If this failed, a revoked permission would stay in force while many clients return to Python."""
+        consumer = self.attached({WIDE[0]: 0})
+        consumer.send({WIDE[0]: 0}, max_wait_ms=60_000)
+        waiting: list[Any] = []
+        self.patch(self.fast_path._returning, "add", waiting.append)
+        self.patch(type(self.leader.broker.authorizer), "enabled", True)
+        self.append(WIDE[0])
+        self.assertEqual((consumer.rows(), len(waiting)), (None, 1))
+        waiting[0]()
+        self.assertEqual((consumer.rows() or {})[WIDE[0]]["error_code"], errors.TOPIC_AUTHORIZATION_FAILED)
+
+    def test_a_slow_consumer_returns_to_the_fast_path(self) -> None:
+        """If this failed, idle consumers would stay in Python for half a minute after an overload."""
+        consumer = Consumer(self)
+        consumer.connection.writable.skip(MAX_SKIPPED_REQUESTS, self.leader.clock.seconds())
+        self.assertEqual([consumer.fetch({WIDE[0]: 0})[1] for _ in range(3)], [False] * 3)
+        self.leader.clock.rightNow += MAX_SKIPPED_S
+        self.assertEqual([consumer.fetch({WIDE[0]: 0})[1] for _ in range(2)], [False, True])
 
     def test_acls(self) -> None:
         """If this failed, a consumer would go on reading after it has lost the permission."""

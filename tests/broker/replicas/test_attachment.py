@@ -65,6 +65,7 @@ class AttachmentCase(SynchronousTestCase):
         node.publish()
         self.acknowledge(1)
         self.extension = Mock(**{"detach.return_value": False, "release.return_value": zeros(Released)})
+        self.extension.remove_clients.side_effect = lambda *_: (list(self.fast_path.clients), [])
         self.patch(native, "EXTENSION", self.extension)
         self.patch(boundary, "mismatches", lambda _fields: [])
         self.link, self.syncs = Mock(endpoint=lambda: Endpoint(100)), GroupCommit(None)
@@ -73,7 +74,7 @@ class AttachmentCase(SynchronousTestCase):
             node.drain,
             SimpleNamespace(outbound=lambda *_: self.link, heard=node.heard, is_urgent=lambda *_: False),
             self.syncs,
-            float,
+            SimpleNamespace(seconds=float, at_turn_end=node.turns.append),
             int,
         )
         self.partitions = self.fast_path.partitions
@@ -180,14 +181,19 @@ class AttachingTests(AttachmentCase):
     def test_changed_rules_reach_the_extension(self):
         """If this failed, a revoked ACL, an old config or a deleted topic would stay in force."""
         self.attach()
-        client = self.connect()
+        changes = []
+        self.fast_path.rules_changed = changes.append
         self.fast_path.prepare()
-        self.assertIsNotNone(client.take_back)
         self.fast_path.current_rules = object
+        self.fast_path.prepare()
         self.topic.configs = {"max.message.bytes": "500", "cleanup.policy": "compact"}
         self.fast_path.prepare()
         limits = self.extension.attach.call_args.args[1].admission
-        self.assertEqual((client.take_back, limits.max_batch_bytes, limits.requires_keys), (None, 500, True))
+        self.assertEqual((changes, limits.max_batch_bytes, limits.requires_keys), ([[], ["t"]], 500, True))
+        self.topic.partitions = [SimpleNamespace(group=2)]  # a partition was created anew
+        self.assertEqual(self.partitions.check_topics(), ["t"])
+        self.topic.partitions = [SimpleNamespace(group=1)]
+        self.attach()
         self.topic = None
         self.fast_path.prepare()
         self.assertEqual(self.partitions.attached, {})

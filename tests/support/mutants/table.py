@@ -15,7 +15,7 @@ from nebula.broker.coordinators.transaction_markers import MarkerSender
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka.apis.fetch import FetchAttempts
 from nebula.broker.kafka.auth.scram import ScramExchange
-from nebula.broker.kafka.client_sockets import PendingProduceResponse
+from nebula.broker.kafka.client_sockets import ClientSockets, PendingProduceResponse
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
 from nebula.broker.kafka.partition_servers import PartitionServers
@@ -376,10 +376,10 @@ PRODUCERS = (
            ClientProtocol.is_writable, "self.row or ", "",
            (Test(f"{SOCKETS}.test_behind_an_answer_of_python"),)),
     Mutant("answers stay on the fast path of a leader that was replaced",
-           FastPath.leadership_lost, "self.take_clients_back()", "pass",
+           FastPath.leadership_lost, "self._take_back(fd)", "pass",
            (Test(f"{SOCKETS}.test_leadership_is_lost"),)),
     Mutant("a client keeps its grants when its ACLs are removed",
-           FastPath._prepare, "self.take_clients_back()", "pass",
+           ClientSockets._withdraw_grants, "fast_path.withdraw(client.fd)", "pass",
            (Test(f"{SOCKETS}.test_rights_and_quotas"),)),
     Mutant("a checkpoint frees frames of the fast path whose segments it has not synced",
            AttachedReplicas.track_unreported, "track(*attached.journal_entry)", "pass",

@@ -1,0 +1,108 @@
+"""Finds the clients on the fast path whose grants a change of the cluster concerns.
+
+A grant rests on its topics, on the ACLs of its user for them, and on the quotas of its user and client ID. Nothing else
+in the cluster's state affects it. A client that might be concerned returns to Python, which decides again, so the
+answer may be yes needlessly: an ACL's host is not compared, and neither is the precedence of quotas.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.auth.authorizer import Authorizer
+from nebula.cluster.access.acls import ANYBODY, Operation, Resource, Rule
+from nebula.cluster.access.quotas import CLIENT, IP, USER, Entity
+
+MAX_COMPARED_RULES = 32
+"""If more ACLs of one principal change at once, all of its clients are concerned. That bounds the comparisons."""
+
+
+class GrantScope(NamedTuple):
+    """The requests that the fast path accepts from a client."""
+
+    principal: str
+    client_id: str
+    operation: Operation
+    topics: frozenset[str]
+    transactional_id: str | None = None
+
+
+class Revocation:
+    """The changes since the previous check that can end a grant."""
+
+    def __init__(
+        self,
+        cluster: ClusterView,
+        topics: Collection[str],
+        rules: Iterable[Rule],
+        quotas: Iterable[Entity],
+        concerns_all: bool,
+    ) -> None:
+        self._acl_name = cluster.state.topics.acl_name
+        self._topics = frozenset(topics)
+        self._rules: dict[str, list[Rule]] = {}
+        for rule in rules:
+            self._rules.setdefault(rule.principal, []).append(rule)
+        self._quotas = {(names.get(USER), names.get(CLIENT)) for names in map(dict, quotas) if IP not in names}
+        """The user and the client ID of each changed quota; None matches all."""
+        self._concerns_all = concerns_all
+        self._decided: dict[tuple[str, Operation, Resource, str], bool] = {}
+
+    def __bool__(self) -> bool:
+        return bool(self._concerns_all or self._topics or self._rules or self._quotas)
+
+    def concerns(self, scope: GrantScope) -> bool:
+        """Whether the grant has to be withdrawn."""
+        if self._concerns_all or not self._topics.isdisjoint(scope.topics):
+            return True
+        if self._quotas:
+            user, client = scope.principal.partition(":")[2], scope.client_id
+            if not self._quotas.isdisjoint(((user, client), (user, None), (None, client), (None, None))):
+                return True
+        return any(self._has_changed_acl(each, scope) for each in (scope.principal, ANYBODY) if each in self._rules)
+
+    def _has_changed_acl(self, principal: str, scope: GrantScope) -> bool:
+        transaction = scope.transactional_id
+        if transaction is not None and self._matches(
+            principal, Operation.WRITE, Resource.TRANSACTIONAL_ID, transaction
+        ):
+            return True
+        return any(self._matches(principal, scope.operation, Resource.TOPIC, topic) for topic in scope.topics)
+
+    def _matches(self, principal: str, operation: Operation, resource: Resource, name: str) -> bool:
+        key = principal, operation, resource, name
+        if key not in self._decided:
+            rules, acl_name = self._rules[principal], self._acl_name(name) if resource is Resource.TOPIC else name
+            self._decided[key] = len(rules) > MAX_COMPARED_RULES or any(
+                rule.resource is resource and rule.is_about(operation) and rule.names(acl_name) for rule in rules
+            )
+        return self._decided[key]
+
+
+class Revocations:
+    """Compares the ACLs and quotas with those of the previous check. That also covers a state from a snapshot."""
+
+    def __init__(self, cluster: ClusterView, authorizer: Authorizer) -> None:
+        self._cluster = cluster
+        self._authorizer = authorizer
+        self._were_acls_checked = False
+        self._version: object = None
+        self._rules: set[Rule] = set()
+        self._quotas: dict[Entity, dict[str, float]] = {}
+
+    def check(self, changed_topics: Collection[str]) -> Revocation:
+        """Return what has changed since the previous call."""
+        access = self._cluster.state.access
+        rules: list[Rule] = []
+        quotas: list[Entity] = []
+        if self._version != (access.version, access.acls.version):
+            self._version = access.version, access.acls.version
+            # Only a removed rule that allows, and a new rule that denies, can take a permission away.
+            rules = [rule for rule in self._rules ^ access.acls.rules if rule.allow == (rule in self._rules)]
+            before, now = self._quotas, access.quotas.rows
+            quotas = [entity for entity in before.keys() | now.keys() if before.get(entity) != now.get(entity)]
+            self._rules, self._quotas = set(access.acls.rules), dict(now)
+        were_checked, self._were_acls_checked = self._were_acls_checked, self._authorizer.enabled
+        return Revocation(self._cluster, changed_topics, rules, quotas, were_checked != self._were_acls_checked)
