@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -30,6 +30,10 @@ from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
 from nebula.errors.words import format_duration, lost_advice
 from nebula.model import TopicPartition
+
+if TYPE_CHECKING:
+    from nebula.broker.monitoring.types import GroupPartition
+    from nebula.client import Moving
 
 SHOWN = 10
 """Partitions of a topic that are described one by one."""
@@ -141,15 +145,25 @@ def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[s
     number, nodes = each.partition, client.nodes()
     ours = is_nebula(client, nodes)
     known = {node.id for node in nodes if ours or node.running}
+    name, move = f"{topic}-{number}", None
+    if ours and not is_healthy(each):
+        move = called.moves.get(TopicPartition(topic, number))
+    if move is not None:  # a new replica becomes a voter only when it has caught up
+        voters = [node for node in each.replicas if node not in move.adding or node in each.isr]
+        each = each._replace(replicas=voters)
     needed = len(each.replicas) // 2 + 1 if ours else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
     if ours and each.leader >= 0:
-        needed = max(needed, min(_min_isr(client, topic), len(each.replicas)))
-    name, many = f"{topic}-{number}", len(each.replicas) != 1
+        needed = max(
+            needed, min(_min_isr(client, topic), len(each.replicas), len(move.goal if move else each.replicas))
+        )
+    many = len(each.replicas) != 1
     on_disk = "on disk " if ours else ""
     needing = f"{needed} of them" if many else "it"
     yield (
         f"{name} is stored on {called[each.replicas]}; {needing} must have a record {on_disk}before it is acknowledged."
     )
+    if move is not None:
+        yield _describe_move(move, each.replicas, known, called)
     if each.leader < 0:
         yield "It has no leader, so it can be neither written nor read."
         yield _lost(client, name) or _leaderless(each, nodes, needed, ours, called)
@@ -177,8 +191,17 @@ def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[s
     else:
         yield "Every replica is in sync" + ("." if _waits_for_restore(client, topic) else ": the partition is healthy.")
     preferred = each.replicas[0]
-    if preferred != each.leader:
+    if preferred != each.leader and move is None:
         yield f"Its preferred leader is {called[[preferred]]}; leadership returns to it once it has caught up."
+
+
+def _describe_move(move: Moving, voters: Sequence[int], running: Container[int], called: _Names) -> str:
+    text = f"It is moving to {called[move.goal]}."
+    if learners := [node for node in move.adding if node not in voters]:
+        text += f" A new replica ({called[learners]}) counts only once it has caught up."
+    if down := [node for node in learners if node not in running]:
+        text += f" The move waits for {called[down]}, which is down."
+    return text
 
 
 def _min_isr(client: Any, topic: str) -> int:
@@ -306,6 +329,7 @@ def _group(client: Any, name: str) -> Iterator[str]:
             )
     else:
         yield "It has not committed any offsets yet."
+    yield from _waiting_retries(report.get("partitions", ()) if report else ())
     if report and (failures := report.get("failures")):
         yield from describe_failures(name, failures)
     if portrait is not None and portrait["rebalances"]:
@@ -313,8 +337,20 @@ def _group(client: Any, name: str) -> Iterator[str]:
         yield from (f"  {line}" for line in rebalances(portrait))
 
 
+def _waiting_retries(partitions: Iterable[GroupPartition]) -> Iterator[str]:
+    """Name the first record of each partition that waits for a retry."""
+    rows = [row for row in partitions if row.get("retry_offset") is not None]
+    for row in rows[:SHOWN]:
+        finished = f", and it has finished {format_count(row['finished'], 'other record')}" if row["finished"] else ""
+        finished += f" after offset {row['committed']}" if finished else ""
+        name = f"{row['topic']}-{row['partition']}"
+        yield f"In {name}, offset {row['retry_offset']} waits for its next attempt{finished}."
+    if len(rows) > SHOWN:
+        yield f"Records also wait for a retry in {format_count(len(rows) - SHOWN, 'other partition')}."
+
+
 class _Names:
-    """The names of the nodes, fetched on first use.
+    """The names of the nodes, and the reassignments, fetched on first use.
     Kafka's brokers, and the nodes of an unresponsive cluster, have only numbers."""
 
     def __init__(self, client: Any) -> None:
@@ -323,6 +359,12 @@ class _Names:
     @cached_property
     def by_id(self) -> dict[int, str]:
         return node_names(self._client)
+
+    @cached_property
+    def moves(self) -> dict[TopicPartition, Moving]:
+        with leaving_out("the reassignments in progress, whose new replicas are counted too"):
+            return dict(self._client.moving(timeout=REPORT_TIMEOUT_S))
+        return {}
 
     def __getitem__(self, numbers: Sequence[int]) -> str:
         return _list(self.by_id.get(number, f"node {number}") for number in numbers)

@@ -93,29 +93,13 @@ def group_lag(client: Any, name: str) -> tuple[list[Lag], GroupResponse | None]:
     with suppress(ClientError):  # the client then computes the lag itself
         report = fetch_report(client, report_paths.GROUP + f"{quote(name, safe='')}?current=1")
     if not report or not report.get("current"):
-        return _with_unstarted(client, name, client.group_lag(name, seconds=True)), report
+        return client.group_lag(name, seconds=True), report
     lags = []
     for row in report["partitions"]:
         committed, end, lag = (-1 if each is None else each for each in (row["committed"], row["end"], row["lag"]))
         committed = committed if lag >= 0 else -1
         lags.append(Lag(row["topic"], row["partition"], committed, end, lag, "", row["member"] or "", row["seconds"]))
     return lags, report
-
-
-def _with_unstarted(client: Any, name: str, lags: list[Lag]) -> list[Lag]:
-    """Add the lag in the partitions without an offset, as `nebula.broker.coordinators.lag` does."""
-    from nebula.client import Lag
-
-    group = client.describe_group(name)
-    if group.members or not group.kind:
-        return lags
-    rows = {(each.topic, each.partition): each for each in lags}
-    for topic in {each.topic for each in lags if each.committed >= 0}:
-        for index, (start, end) in client.offsets(topic).items():
-            row = rows.setdefault((topic, index), Lag(topic, index, -1, end, -1, "", ""))
-            if row.committed < 0 <= min(start, end):
-                rows[topic, index] = row._replace(end=end, lag=end - start, seconds=None if end > start else 0.0)
-    return sorted(rows.values())
 
 
 def total_lag(lags: list[Lag]) -> tuple[int | None, float | None]:

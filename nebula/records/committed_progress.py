@@ -18,12 +18,26 @@ from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import pairwise
+from typing import NamedTuple
 
 from nebula.model import InvalidBatch, Offset
-from nebula.records.committed_retries import RETRIES_PREFIX
+from nebula.records.committed_retries import RETRIES_PREFIX, decode_retries
 from nebula.records.record import encode_varint, read_varint
 
 MAX_METADATA_BYTES = 4096
+RETRY_GRACE_MS = 60_000
+"""The time for a retry to run and be committed. After it, the record counts as late."""
+
+
+class WorkerProgress(NamedTuple):
+    """The facts in a commit that lag needs."""
+
+    finished: int
+    """The number of finished records after the committed offset."""
+    next_due: Offset
+    """The first unfinished record that does not wait for a retry."""
+    first_retry: Offset | None
+    """The first record that waits for a retry."""
 
 
 def metadata_of(unfinished: Sequence[int], end: int) -> str:
@@ -67,3 +81,17 @@ def finished_of(committed: tuple[Offset, str]) -> list[range]:
 def count_within(ranges: Iterable[range], first: Offset, end: Offset) -> int:
     """The number of offsets in disjoint ranges that are at least `first` and below `end`."""
     return sum(max(0, min(each.stop, end) - max(each.start, first)) for each in ranges)
+
+
+def progress_of(committed: tuple[Offset, str], start: Offset, end: Offset, now_ms: int) -> WorkerProgress:
+    """Evaluate a commit for a log that has the offsets from `start` to before `end`."""
+    first, finished = max(committed[0], start), finished_of(committed)
+    retries = decode_retries(*committed)
+    waiting = [each.offset for each in retries if first <= each.offset < end and each.due_ms + RETRY_GRACE_MS > now_ms]
+    next_due = first
+    for each in sorted([*finished, *(range(at, at + 1) for at in waiting)], key=lambda each: each.start):
+        if next_due in each:
+            next_due = each.stop
+    return WorkerProgress(
+        count_within(finished, first, end), min(next_due, max(first, end)), min(waiting, default=None)
+    )

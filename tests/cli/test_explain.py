@@ -5,7 +5,7 @@ from functools import partial
 from nebula.cli import raft
 from nebula.cli.raft import PAGE
 from nebula.cli.reports import fetch_report_rows
-from nebula.client import GroupInfo, Lag, MemberInfo, OpenTransaction, TopicPartition
+from nebula.client import GroupInfo, Lag, MemberInfo, Moving, OpenTransaction, TopicPartition
 from nebula.errors.client import NotAuthorised, TimedOut
 from tests.cli.fake_cluster import NOW, FakeClusterCase, in_turn, partition
 
@@ -49,6 +49,16 @@ class PartitionTests(FakeClusterCase):
             self.topics["orders"][0] = partition(0, range(1, replicas + 1), in_step=list(range(1, in_sync + 1)))
             self.expect(0, "explain orders", "1 of 2 partitions of orders are healthy", phrase)
 
+    def test_a_learner_is_not_in_the_quorum(self):
+        """If this failed, a move to a node that is down would seem to put writes at risk."""
+        self.add_node(4)
+        self.topics["orders"][0] = partition(0, (1, 2, 4, 3), in_step=[1, 2, 3])
+        self.responses["moving"] = {FIRST: Moving([1, 2, 4], [4], [3])}
+        phrases = "on n1, n2, n3; 2 of them must", "moving to n1, n2, n4", "A new replica (n4)"
+        self.expect(0, "explain orders-0", *phrases, without=["One more failure"])
+        self.topics["orders"][0] = partition(0, (1, 2, 4, 3), in_step=[1, 2])
+        self.expect(0, "explain orders-0", "Out of sync or down: n3.", "One more failure")
+
     def test_kafka_needs_no_quorum(self):
         """If this failed, Raft's rules would be applied to Kafka."""
         self.responses["node_configs"] = {1: TimedOut(), 2: {"log.dirs": None}, 3: TimedOut()}.get
@@ -91,7 +101,6 @@ class GroupTests(FakeClusterCase):
     def group(self, assignments, *lags):
         members = [MemberInfo("app-1", "app", "", None, each) for each in assignments]
         self.responses["describe_group"] = GroupInfo("billing", "Stable", "consumer", "range", members)
-        self.responses["offsets"] = {}
         self.responses["group_lag"] = [Lag("orders", n, 0, 9, lag, "", "", age) for n, (lag, age) in enumerate(lags)]
 
     def test_lag_and_unread_partitions(self):
@@ -103,6 +112,14 @@ class GroupTests(FakeClusterCase):
         self.expect(0, "explain billing", "only member", "is 0 records.", without=["leaves out", "oldest", "idle"])
         self.group([], (-1, None))
         self.expect(0, "explain billing", "not committed any")
+
+    def test_a_waiting_retry_is_named(self):
+        """If this failed, an offset that does not move would have no explanation."""
+        self.group([[FIRST]], (1, 0.0))
+        row = {"topic": "orders", "partition": 0, "committed": 5, "finished": 294, "retry_offset": 5}
+        self.reports["groups/billing"] = {"partitions": [row] * 11}
+        phrases = "orders-0, offset 5 waits for its next attempt", "finished 294 other", "in 1 other partition"
+        self.expect(0, "explain billing", *phrases, without=["held up", "oldest"])
 
     def test_a_group_that_is_held_up(self):
         """If this failed, a stuck group would be said to consume."""

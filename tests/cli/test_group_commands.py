@@ -42,7 +42,6 @@ class GroupTests(FakeClusterCase):
             "group_lag": [Lag(*FIRST, 0, 9, 9, "", "", 2.0), Lag(*SECOND, -1, 4, -1, "", "", None)],
             "reset_group": reset_result({FIRST: 12, SECOND: 12}, skipped=7, repeated=8, kept=3),
             "remove_group_member": MEMBER,
-            "offsets": {},
         }
 
     def test_delete_needs_yes(self):

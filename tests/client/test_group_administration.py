@@ -6,6 +6,7 @@ from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.client.core.connections import apis
 from nebula.client.core.membership.coordinated_group import LEAVES
 from nebula.records.committed_progress import metadata_of
+from nebula.records.committed_retries import CommittedRetry, encode_retries
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, config_response, one_partition, one_row
 
@@ -112,9 +113,20 @@ class LagTests(GroupCase):
         self.always(apis.LIST_OFFSETS, one_partition(errors.TOPIC_AUTHORIZATION_FAILED))
         self.fails(raised.NotAuthorised, self.client.group_lag("g"))
 
+    def test_finished_records_and_added_partitions(self):
+        """If this failed, a script that waits for a lag of 0 would wait for finished records, or miss waiting ones."""
+        self.classic_group()
+        retry = encode_retries(2, [CommittedRetry(2, 1, 0, 1 << 50)], 99)
+        texts = metadata_of([2], 5) + retry, metadata_of([2, 3], 5) + retry
+        rows = [{"partition_index": n, "committed_offset": 2, "metadata": text} for n, text in enumerate(texts)]
+        self.always(apis.OFFSET_FETCH, {"topics": [{"name": "stars", "partitions": rows}]})
+        lags = self.result(self.client.group_lag("g", seconds=True))
+        found = [(each.committed, each.lag, round(each.seconds)) for each in lags]
+        self.assertEqual(found, [(2, 1, 0), (2, 2, 60), (-1, 3, 60), (-1, 3, 60)])
+
     def test_membership_changes_are_no_lag(self):
         """If this failed, a group at the end of a partition that an earlier release moved would seem to lag."""
-        self.classic_group()
+        self.classic_group({"member_id": "m", "member_assignment": encode_assignment([])})
         self.always(apis.LIST_OFFSETS, one_partition(offset=7, records_end=5))
         self.always(apis.OFFSET_FETCH, one_partition(committed_offset=5))
         self.assertEqual([each[2:5] for each in self.result(self.client.group_lag("g"))], [(5, 7, 0)])

@@ -10,7 +10,8 @@ leader is a health problem.
 Share groups commit no offsets. Their states give each partition's first unsettled record, and how many later ones are
 settled. A job that was released with a delay is not late, so their lag in seconds is that of the first job that is due.
 
-A consumer group's offset is stalled while the group has members, records wait behind the offset, and it does not move.
+A consumer group's worker commits which later records are finished, and which wait for a retry. These are treated like
+settled and delayed jobs. A group is stalled while it has members, and its first record that is due stays the same.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ from nebula.errors.words import format_count
 from nebula.levels import SHARE_SPANS
 from nebula.model import Buffer, GroupID, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
+from nebula.records.committed_progress import progress_of
 from nebula.records.letters import resend_group
 from nebula.records.record import read_records
 from nebula.storage import CorruptLog
@@ -93,7 +95,7 @@ class PartitionLag(NamedTuple):
     start: Offset = 0
     """The log start offset. Deleted records can no longer be consumed, so they do not count as lag."""
     settled: int = 0
-    """The number of records after `committed` that a share group has already settled."""
+    """The number of records after `committed` that a share group has settled, or a worker has finished."""
     stalled_s: float = 0.0
     """How long a consumer group's offset has been stalled."""
     delayed: int = 0
@@ -101,6 +103,15 @@ class PartitionLag(NamedTuple):
     lock_limit: int = 0
     """The group's share.partition.max.record.locks, if delayed jobs have filled it so that due ones are not
     delivered; otherwise 0."""
+    next_due: Offset = -1
+    """A worker's first unfinished record that does not wait for a retry; -1 for other consumers."""
+    first_retry: Offset | None = None
+    """A worker's first record that waits for a retry."""
+
+    @property
+    def next_offset(self) -> Offset:
+        """The record for which a consumer group's lag in seconds and its stall are measured."""
+        return max(self.committed, self.start, self.next_due)
 
     @property
     def records(self) -> int:
@@ -272,7 +283,9 @@ class LagWatch:
             return None
         wanted = [*starts, *((group.name, *each, offset) for each, offset in offsets.items())]
         rows = await self._measure(wanted, pace, set())
-        return await self._with_states(rows, keys, pace) if len(rows) == len(wanted) else None
+        if len(rows) < len(wanted):
+            return None
+        return await self._with_progress(await self._with_states(rows, keys, pace), {group.name: group}, pace, set())
 
     def partition_count(self, name: str) -> int:
         """The number of a topic's partitions; 0 if it does not exist."""
@@ -298,6 +311,7 @@ class LagWatch:
             count += len(positions) + len(keys)
             positions += await self._starts(keys, pace)
             part = await self._with_states(await self._measure(positions, pace, failed), keys, pace)
+            part = await self._with_progress(part, groups, pace, failed)
             now_ms = self._clock.wall_ms()
             part = await self._with_stalls(part, groups, stalls, now_ms, pace)
             rows += part
@@ -367,6 +381,30 @@ class LagWatch:
                 rows.append(PartitionLag(*position, int(end), float(seconds), int(start)))
         return rows
 
+    async def _with_progress(
+        self, rows: list[PartitionLag], groups: Mapping[str, AnyGroup], pace: Pace, failed: set[NodeName]
+    ) -> list[PartitionLag]:
+        """Add the records that workers have finished or will retry, and the age of the first one that is due."""
+        known: dict[tuple[str, str, int], PartitionLag] = {}
+        later: list[GroupPosition] = []
+        async for row in pace.through(rows, 1):
+            commit = groups[row.group].offsets.get(row[1:3])
+            if commit is None or not commit.metadata or row.committed == NO_COMMIT:
+                continue
+            finished, due, retry = progress_of(
+                (commit.offset, commit.metadata), row.start, row.end, self._clock.wall_ms()
+            )
+            if finished or retry is not None:  # the commit may be newer than the row
+                known[row[:3]] = row._replace(
+                    committed=commit.offset, settled=finished, next_due=due, first_retry=retry
+                )
+                later += [(*row[:3], due)] if due != row.next_offset else []
+            if pace.spend(5 + 2 * len(commit.metadata)):
+                await pace.rest()
+        for row in await self._measure(later, pace, failed):
+            known[row[:3]] = known[row[:3]]._replace(seconds=row.seconds)
+        return [known.get(row[:3], row) async for row in pace.through(rows, 1)] if known else rows
+
     async def _with_stalls(
         self,
         rows: Sequence[PartitionLag],
@@ -383,7 +421,7 @@ class LagWatch:
         subscribed = cache(lambda name: groups[name].subscribed())
         found = []
         async for row in pace.through(rows, 2):
-            group, key = groups[row.group], row[:4]
+            group, key = groups[row.group], (*row[:3], max(row.committed, row.next_due))
             commit = group.offsets.get(row[1:3]) if row.seconds and group.members else None
             if commit is not None and row.topic in (subscribed(row.group) or (row.topic,)):
                 begun_ms = max(self.measured_ms, commit.time_ms, now_ms - round(row.seconds * 1000), group.since_ms)
@@ -601,7 +639,7 @@ def _lag_samples(row: PartitionLag, partition: str, records: int, seconds: float
 
 def _stall_samples(row: PartitionLag) -> Iterator[Sample]:
     if row.stalled_s:
-        yield "nebula_group_stalled_offset", (row.group, row.topic, str(row.partition)), max(row.committed, row.start)
+        yield "nebula_group_stalled_offset", (row.group, row.topic, str(row.partition)), row.next_offset
 
 
 def _topic_samples(partitions: Iterable[PartitionLag]) -> Iterator[Sample]:

@@ -304,10 +304,15 @@ def _describe_stall(partition_lags: Iterable[PartitionLag], measured_ms: int) ->
             f"share.partition.max.record.locks ({worst.lock_limit}){more}"
         )
     since = datetime.fromtimestamp(measured_ms / 1000 - worst.stalled_s, UTC)
+    if worst.next_offset > max(worst.committed, worst.start) and worst.first_retry is not None:
+        return (
+            f"offset {worst.next_offset} of {label} has been the next record for {format_duration(worst.stalled_s)}, "
+            f"while offset {worst.first_retry} waits for its next attempt{more}"
+        )
     return (
         f"the committed offset of {label} has not moved for {format_duration(worst.stalled_s)}, since "
         f"{since:%Y-%m-%d %H:%M:%S} UTC, "
-        f"and the next record is at offset {max(worst.committed, worst.start)}{more}"
+        f"and the next record is at offset {worst.next_offset}{more}"
     )
 
 
@@ -318,12 +323,16 @@ def _total_lag(partition_lags: Iterable[PartitionLag]) -> tuple[int, float]:
 
 
 def _with_commit(lag: PartitionLag, committed: int) -> PartitionLag:
-    """The lag after a newer commit, which may exceed the measured end offset."""
+    """The lag after a newer commit, which may exceed the measured end offset. It is no higher than the measured lag
+    of a worker, whose finished records are counted only in the next round."""
     return lag._replace(
         committed=committed,
         end=max(lag.end, committed),
         seconds=lag.seconds if committed < lag.end else 0.0,
         stalled_s=0.0,
+        settled=max(0, lag.settled - (committed - lag.committed)) if committed > lag.committed else 0,
+        next_due=-1,
+        first_retry=None,
     )
 
 
@@ -362,4 +371,6 @@ def _partition(
         "lag": lag.records if lag is not None else None,
         "seconds": round(lag.seconds, 1) if lag is not None else None,
         "member": member,
+        "finished": lag.settled if lag is not None else None,
+        "retry_offset": lag.first_retry if lag is not None else None,
     }

@@ -152,20 +152,20 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_group_lag_records": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Consumer lag in records, reported by the group's coordinator. It may be up to 10 s old. Beyond 10,000 "
-        "offsets on a node, it is measured every 20 s, and further groups have one series per topic.",
+        "Consumer lag in unfinished records, reported by the group's coordinator. It may be up to 10 s old. Beyond "
+        "10,000 offsets on a node, it is measured every 20 s, and further groups have one series per topic.",
     ),
     "nebula_group_lag_seconds": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "Consumer lag in seconds: the age of the first record that the group has not committed, or 0 if there is none. "
-        "In a share group, delayed jobs do not count.",
+        "Consumer lag in seconds: the age of the first record that the group has not finished, or 0 if there is none. "
+        "Delayed jobs and records that wait for a retry do not count.",
     ),
     "nebula_group_stalled_seconds": MetricInfo(
         "gauge",
         ("group", "topic", "partition"),
-        "How long a consumer group's committed offset has not moved although it has members and records are waiting; "
-        "otherwise 0.",
+        "How long the same record has been a consumer group's next although it has members; otherwise 0. "
+        "Records that are finished or wait for a retry do not count.",
     ),
     "nebula_group_stalled_offset": MetricInfo(
         "gauge",

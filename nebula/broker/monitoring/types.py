@@ -154,9 +154,11 @@ class GroupPartition(TypedDict):
     partition: Annotated[int, "the partition number"]
     committed: Annotated[Offset | None, "the committed offset"]
     end: Annotated[Offset | None, "the partition's end offset"]
-    lag: Annotated[int | None, "the lag in records"]
-    seconds: Annotated[float | None, "the age of the oldest uncommitted record"]
+    lag: Annotated[int | None, "the lag in unfinished records"]
+    seconds: Annotated[float | None, "the age of the oldest unfinished record that does not wait for a retry"]
     member: Annotated[str | None, "the member that it is assigned to"]
+    finished: NotRequired[Annotated[int | None, "the records after the committed offset that are finished"]]
+    retry_offset: NotRequired[Annotated[Offset | None, "a consumer group's first record that waits for a retry"]]
 
 
 class RebalanceRow(TypedDict):

@@ -20,9 +20,11 @@ from nebula.broker.coordinators.lag import (
     LagWatch,
     RecentTimes,
 )
-from nebula.broker.monitoring.group_reports import _describe_stall
+from nebula.broker.monitoring.group_reports import _describe_stall, _with_commit
 from nebula.cluster.groups import Committed
 from nebula.records.batch import CONTROL
+from nebula.records.committed_progress import metadata_of
+from nebula.records.committed_retries import CommittedRetry, encode_retries
 from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
 from nebula.storage import CorruptLog
@@ -226,6 +228,27 @@ class LagTests(test_health.StandIn):
         self.assertEqual(stalls(ROUND_S), [2, 0])
         self.group.subscribed = lambda: {"other"}
         self.assertEqual(stalls(ROUND_S), [0, 0])
+
+    def test_a_waiting_retry_is_no_stall(self) -> None:
+        """If this failed, finished records would count as lag, or a retry would hide a record that is stuck."""
+        self.clock.wall_ms = lambda: 100_000 + round(self.clock.seconds() * 1000)
+        self.group.members = {"m": None}
+
+        def measure(*unfinished: int) -> tuple[int, bool, bool]:
+            metadata = metadata_of(unfinished, 10) + encode_retries(4, [CommittedRetry(4, 1, 0, 500_000)], 99)
+            self.group.offsets["t", 0] = Committed(4, 1, metadata, 0)
+            self.clock.advance(100)
+            row = self.watch.rows()[0]
+            return row.records, row.seconds > 0, row.stalled_s > 0
+
+        self.assertEqual([measure(4), measure(4, 7)], [(1, False, False), (2, True, True)])
+        text = _describe_stall(self.watch.rows(), self.watch.measured_ms) or ""
+        self.assertRegex(text, "offset 7 of t-0 has been the next record .* offset 4 waits for its next attempt")
+        del self.group.offsets["t", 7], self.group.offsets["gone", 0]
+        [now, _other] = self.successResultOf(Deferred.fromCoroutine(self.watch.of_group(self.group, ())))
+        self.assertEqual((now.records, now.first_retry, _with_commit(now, 7).records), (2, 4, 2))
+        self.clock.advance(200)
+        self.assertEqual(measure(4), (1, True, True), "the attempt is overdue")
 
     def test_a_leader_of_version_0_1_0(self) -> None:
         """If this failed, no lag would be known while a cluster is upgraded,

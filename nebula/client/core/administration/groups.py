@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -29,6 +29,7 @@ from nebula.errors.client import (
     from_kafka,
 )
 from nebula.model import DecodeError, TopicPartition
+from nebula.records.committed_progress import progress_of
 from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
 from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS, TOPIC_AUTHORIZATION_FAILED
 
@@ -102,13 +103,14 @@ class Lag(NamedTuple):
     end: int
     """The end of the partition: the offset that the next record gets."""
     lag: int
-    """Records that are there and that the group has not consumed; -1 if it has committed nothing."""
+    """Records that are there and that the group has not finished; -1 without a commit, unless the group is stopped."""
     metadata: str
     """The text that was committed with the offset."""
     member: str
     """Id of the member that reads the partition; "" if none does."""
     seconds: float | None = None
-    """How long the next record has waited, by its timestamp; 0 at the end. None: not asked for, or not known."""
+    """How long the next record has waited, by its timestamp; 0 at the end. A worker's waiting retries do not count.
+    None: not asked for, or not known."""
 
 
 class GroupReset(dict[TopicPartition, int]):
@@ -381,39 +383,54 @@ class GroupCalls:
 
         :raises InvalidGroup: there is no such group.
         """
-        info, records_ends = await self.describe(name, deadline), dict[TopicPartition, int]()
+        cluster, info = self._cluster, await self.describe(name, deadline)
+        shared: dict[TopicPartition, tuple[int, int]] = {}
         if info.protocol == "share":
             shared = await self.share_offsets(name, deadline)
-            found = await list_ends(self._cluster, shared, deadline, records_ends)
-            rows = [Lag(*tp, shared[tp][0], end, shared[tp][1], "", "") for tp, end in sorted(found.items())]
-            return await self._with_seconds(rows, found | records_ends, deadline) if seconds else rows
-        readers = {tp: member.id for member in info.members for tp in member.assignment}
-        committed = await self.offsets(name, deadline)
-        ends = await list_ends(self._cluster, {*committed, *readers}, deadline, records_ends)
+            committed, readers = {tp: CommittedOffset(start) for tp, (start, _lag) in shared.items()}, {}
+        else:
+            committed = await self.offsets(name, deadline)
+            readers = {tp: member.id for member in info.members for tp in member.assignment}
+        unstarted = await self._unstarted(committed, deadline) if info.kind and not info.members else set()
+        records_ends: dict[TopicPartition, int] = {}
+        ends = await list_ends(cluster, {*committed, *readers, *unstarted}, deadline, records_ends)
         records_ends = ends | records_ends
-        late = [tp for tp, end in records_ends.items() if 0 <= committed.get(tp, CommittedOffset(-1)).offset < end]
-        starts = await list_offsets(self._cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
-        rows = []
+        late = [tp for tp in ends if tp in unstarted or (tp in committed and committed[tp].offset < records_ends[tp])]
+        late = [tp for tp in late if tp not in shared]
+        starts = await list_offsets(cluster, dict.fromkeys(late, EARLIEST), deadline) if late else {}
+        rows, due = [], {}
         for tp in sorted(ends):
-            offset, metadata = committed.get(tp, CommittedOffset(-1))
-            # Deleted records do not count as lag.
-            first = max(offset, starts[tp][0]) if tp in starts else offset
-            lag = max(0, records_ends[tp] - first) if offset >= 0 else -1
-            rows.append(Lag(tp.topic, tp.partition, offset, ends[tp], lag, metadata, readers.get(tp, "")))
-        return await self._with_seconds(rows, records_ends, deadline) if seconds else rows
+            commit, end = committed.get(tp, CommittedOffset(-1)), records_ends[tp]
+            if tp in starts:  # deleted records do not count as lag
+                progress = progress_of(commit, starts[tp][0], end, cluster.environment.wall_ms())
+                lag = max(0, end - max(commit.offset, starts[tp][0]) - progress.finished)
+                offset = progress.next_due
+            else:
+                lag = shared[tp][1] if tp in shared else 0 if tp in committed else -1
+                offset = end - lag
+            rows.append(Lag(*tp, commit.offset, ends[tp], lag, commit.metadata, readers.get(tp, "")))
+            if lag > 0 and offset < end:
+                due[tp] = offset
+        return await self._with_seconds(rows, due, deadline) if seconds else rows
 
-    async def _with_seconds(
-        self, rows: list[Lag], records_ends: Mapping[TopicPartition, int], deadline: float
-    ) -> list[Lag]:
-        """Add how long the next record has waited. The partitions furthest behind are asked about first."""
-        order = sorted((row for row in rows if row.lag > 0), key=lambda row: -row.lag)
-        lags = {TopicPartition(row.topic, row.partition): row.lag for row in order}
-        wanted = {tp: records_ends[tp] - lag for tp, lag in lags.items()}
+    async def _unstarted(self, committed: Collection[TopicPartition], deadline: float) -> set[TopicPartition]:
+        """The other partitions of a stopped group's topics. Their records count as its lag, as in the metrics."""
+        cluster, topics = self._cluster, {tp.topic for tp in committed}
+        if topics:
+            await cluster.retried("listing topics", lambda: cluster.refresh(topics), deadline)
+        every = {TopicPartition(name, index) for name in topics for index in range(cluster.metadata.partitions(name))}
+        return every.difference(committed)
+
+    async def _with_seconds(self, rows: list[Lag], due: Mapping[TopicPartition, int], deadline: float) -> list[Lag]:
+        """Add how long the records at `due` have waited. The partitions furthest behind are asked about first."""
+        order = (TopicPartition(row.topic, row.partition) for row in sorted(rows, key=lambda row: -row.lag))
+        wanted = {tp: due[tp] for tp in order if tp in due}
         found, now = await timestamps(self._cluster, wanted, deadline), self._cluster.environment.wall_ms()
 
         def age(row: Lag) -> float | None:
-            since = found.get(TopicPartition(row.topic, row.partition))
-            return 0.0 if row.lag == 0 else None if since is None else max(0.0, (now - since) / 1000)
+            if (tp := TopicPartition(row.topic, row.partition)) not in due:
+                return 0.0 if row.lag >= 0 else None
+            return None if (since := found.get(tp)) is None else max(0.0, (now - since) / 1000)
 
         return [row._replace(seconds=age(row)) for row in rows]
 
