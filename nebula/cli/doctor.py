@@ -88,6 +88,7 @@ WITHOUT_QUORUM = (
 )
 """The advice for nodes that run, but cannot report on their cluster because its controller has had no quorum
 since they started."""
+ONLY_FENCES = Finding("ok", "fences", None, "only what a promotion has left needs attention")
 WORDS = {"ok": "ok", "warn": "!", "bad": "BAD", "unknown": "?"}
 COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 
@@ -101,10 +102,15 @@ COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
     metavar="[FILE]",
     help="Also write a ZIP file for a bug report, without secrets or records (default: nebula-bundle-TIME.zip).",
 )
+@click.option(
+    "--allow-fenced",
+    is_flag=True,
+    help="Exit with status 0 if the only problems are fenced topics, or a standby that does not copy after a drill.",
+)
 @ignored_http
 @brokers_option
 @output_option
-def doctor(verbose: bool, bundle: str | None, brokers: Any, output: str) -> int:
+def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: Any, output: str) -> int:
     """Check the cluster's health, and suggest what to do. Exits with status 10 if there is a problem."""
     findings, has_verdict = _diagnose(brokers) if bundle is None else _diagnose_into_bundle(brokers, bundle)
     findings = [each._replace(text=with_cluster(each.text), do=each.do and with_cluster(each.do)) for each in findings]
@@ -117,7 +123,8 @@ def doctor(verbose: bool, bundle: str | None, brokers: Any, output: str) -> int:
     else:
         for line in summary(findings):
             click.echo(line)
-    return UNHEALTHY if any(f.status == "bad" for f in findings) or findings[0].status == "warn" else 0
+    has_warning = findings[0].status == "warn" and not (allow_fenced and ONLY_FENCES in findings)
+    return UNHEALTHY if has_warning or any(f.status == "bad" for f in findings) else 0
 
 
 def _diagnose(brokers: Any) -> tuple[list[Finding], bool]:
@@ -321,6 +328,8 @@ def _findings(
     yield clock._replace(check="cluster") if first.status == "ok" and abs(ahead_s) >= REFUSED_S else first
     for each in report.get("troubles", ()):
         yield Finding(each["status"], each["kind"], None, each["text"], each["todo"])
+    if verdict.get("only_fences") and abs(ahead_s) < REFUSED_S:
+        yield ONLY_FENCES
     yield clock
     text = (
         f"{format_count(counts['total'], 'partition')}, {counts['leaderless']} without a leader, {counts['behind']} "

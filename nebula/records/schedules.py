@@ -36,7 +36,7 @@ from __future__ import annotations
 
 import json
 from base64 import urlsafe_b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
@@ -124,6 +124,12 @@ class Schedule(NamedTuple):
         """One occurrence of a recurring schedule, as a schedule that does not recur."""
         headers = [*self.headers, (DUE, b"%d" % due_ms), (NEXT, b"%d" % next_ms)]
         return self._replace(due_ms=due_ms, headers=headers, rule=None)
+
+
+def reserved_header(headers: Iterable[HeaderPair], is_recurring: bool) -> str | None:
+    """The first of a user's headers that a schedule needs for itself."""
+    reserved = RESERVED_HEADERS if is_recurring else OWN_HEADERS
+    return next((name for name, _content in headers if name in reserved), None)
 
 
 def is_declaration(headers: Mapping[str, bytes | None]) -> bool:

@@ -92,7 +92,9 @@ DIFFERENCES = (
         Row("The offsets of every idle group expire.", "Those of `TOPIC-resent` in TOPIC do not.",
             "Dead letters are not resent twice."),
     )),
-    Difference("security", "Security", f"SaslHandshake {_TOKENS}", (
+    Difference("security", "Security", f"SaslHandshake ConsumerGroupDescribe ShareGroupDescribe {_TOKENS}", (
+        Row("A consumer or share group is not described to a user who may not describe one of its topics.",
+            "It is described without that topic.", "Monitoring keeps a group that subscribes to another topic."),
         Row("TLS and authentication are off until configured.",
             "They are [required](security.md) if other machines can reach the node.",
             "A cluster is secure by default."),

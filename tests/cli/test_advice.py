@@ -78,6 +78,15 @@ class AdviceTests(FakeClusterCase):
         for options in ("", "-o json"):
             self.expect(10, f"doctor -b standby {options}", "`nebula topic delete t -b standby`")
 
+    def test_a_fence_may_be_allowed(self):
+        """If this failed, an upgrade script could not get past an intended fence, or would get past other warnings."""
+        self.summary |= {"partitions": {"total": 1, "leaderless": 0, "behind": 0}}
+        self.reports["ready"] = {"missing": []}
+        for only_fences, status in (True, 0), (False, 10):
+            self.summary["verdict"] = {"status": "warn", "text": "Fenced.", "todo": "", "only_fences": only_fences}
+            self.expect(10, "doctor", "Fenced.")
+            self.expect(status, "doctor --allow-fenced", "Fenced.")
+
     def test_a_dry_run_names_its_cluster(self):
         """If this failed, somebody would add --yes without seeing that it is the wrong cluster."""
         self.add_contexts("prod", "standby")

@@ -6,7 +6,7 @@ from zoneinfo import ZoneInfo
 
 from nebula import errors as raised
 from nebula.client.core.connections import apis
-from nebula.client.core.producing.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_times
+from nebula.client.core.producing.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_record, schedule_times
 from nebula.levels import LEVEL_FEATURE, SCHEDULES
 from nebula.records.recurrence_rules import RecurrenceRule
 from nebula.records.schedules import (
@@ -66,6 +66,9 @@ class ScheduleTests(ScriptedCase):
         for topic in (TOPIC, "x" * (MAX_TARGET_LENGTH + 1)):
             self.fails(raised.InvalidTopic, self.schedule(topic))
         self.fails(raised.InvalidRecord, self.schedule(headers={AT: "1"}))
+        record, rule = (None, b"v", None, {"nebula.zone": "mine"}, None), RuleOptions(None, None, 60)
+        self.assertIn(("nebula.zone", b"mine"), schedule_record(record, 4_000_000_000, "id", 1 << 41)[3])
+        self.assertRaises(raised.InvalidRecord, schedule_record, record, None, "id", 1 << 41, rule)
 
     def test_rules(self):
         """If this failed, a schedule would recur at other times than the program means."""

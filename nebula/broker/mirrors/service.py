@@ -639,7 +639,7 @@ class Mirrors(NodeService):
                 yield problem(name, f"topics and groups are not being copied: {synchronizer.error}", inspect)
             if synchronizer.switched_back:
                 text = f"topics are not copied since the switch back to the source: {some(synchronizer.switched_back)}"
-                yield problem(name, text, f"To copy them again, run `{_readopt_command(mirror)}`.")
+                yield {**problem(name, text, f"To copy them again, run `{_readopt_command(mirror)}`."), "fence": True}
             for topic, why in synchronizer.left_out.items():
                 yield problem(topic, f"topic {topic} is not mirrored: {why}", inspect)
             for replica, row in self._rows_here(name):
@@ -696,13 +696,14 @@ def _fence_problems(topics: Iterable[Topic]) -> Iterator[HealthProblem]:
     """Yield a problem if this cluster has fenced topics. A mirror that adopts them removes the fence."""
     if fenced := [topic.name for topic in topics if topic.own.get(FENCED) == "true"]:
         first = min(fenced)
-        yield health_problem(
+        problem = health_problem(
             "mirror",
             first,
             f"These topics are fenced for the promotion of another cluster, and refuse producers: {some(fenced)}.",
             "To follow that cluster, create a mirror of it here. If it has not taken over, open each topic, as with "
             f"`nebula topic alter {first} --unset {FENCED}`.",
         )
+        yield {**problem, "fence": True}
 
 
 def _readopt_command(mirror: SetMirror) -> str:

@@ -81,6 +81,7 @@ class Verdict(TypedDict):
     text: Annotated[str, "a one-sentence summary"]
     todo: Annotated[str | None, "the recommended action, if any"]
     command: Annotated[str, "a command that shows details"]
+    only_fences: NotRequired[Annotated[bool, "present and true if only what a promotion has left needs attention"]]
 
 
 class LostPartition(TypedDict):

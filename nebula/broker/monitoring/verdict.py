@@ -127,7 +127,7 @@ def verdict(
         return _verdict("bad", f"{subject} full: {rest}.", _full_disk_advice(problems))
     if blocked:
         return _too_few_replicas(blocked, missing_text, missing_advice)
-    problem = next((each for each in problems if not is_minor(each)), None)
+    problem = next((each for each in problems if not is_minor(each) and not each.get("fence")), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         return _verdict(problem["status"], problem["text"], problem["todo"])
     if missing and not at_min_isr and all(node.drained and node.empty for node in missing):
@@ -146,6 +146,8 @@ def verdict(
             "one more failure would stop these partitions."
         )
         return _verdict("warn", text, "Do not stop a node until they have caught up.")
+    if fence := next((each for each in problems if each.get("fence")), None):  # last, so that it hides no other cause
+        return {**_verdict("warn", fence["text"], fence["todo"]), "only_fences": True}
     return _healthy(nodes, without_redundancy, problems)
 
 

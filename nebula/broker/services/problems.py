@@ -42,6 +42,7 @@ class HealthProblem(_ProblemFields, total=False):
     """A problem that needs an operator's attention."""
 
     minor: Annotated[bool, "present and true if, unlike others of its kind, it does not affect the cluster's status"]
+    fence: Annotated[bool, "present and true if a promotion has left it behind, which may be intended"]
 
 
 def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:

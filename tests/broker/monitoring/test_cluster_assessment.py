@@ -238,3 +238,14 @@ class VerdictTests(AssessmentCase):
         """If this failed, a partition without records would be called lost during an election."""
         rows = {name: self.row(name, role="precandidate", end=0) for name in NODES}
         self.assertIsNone(lost_partition(self.snapshot.expected(self.group), rows))
+
+
+class FenceTests(AssessmentCase):
+    def test_a_fence_hides_no_other_cause(self):
+        """If this failed, `doctor --allow-fenced` would exit with status 0 beside another problem."""
+        self.outcome()
+        nodes, other = self.assessment.assess_nodes(), health_problem("clock", "n1", "Late.", "")
+        fence = {**health_problem("mirror", "t", "Fenced.", ""), "fence": True}
+        for problems, expected in ([fence], ("Fenced.", True)), ([fence, other], ("Late.", None)):
+            found = self.assessment.verdict(nodes, problems, [])
+            self.assertEqual((found["status"], found["text"], found.get("only_fences")), ("warn", *expected))

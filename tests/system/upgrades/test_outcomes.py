@@ -11,7 +11,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import SEVENTH, SIXTH, Level
+from nebula.levels import EIGHTH, SEVENTH, SIXTH, Level
 from tests.system.upgrades.releases import RELEASES, run
 
 TIER = "full"
@@ -121,11 +121,73 @@ print(json.dumps(dict(map(reversed, found))))
 """
 
 
+POSTPONING = """
+import json, logging, subprocess, sys, tempfile, threading, time
+from nebula.client import Acl, Retry
+from nebula.errors import ClientError
+from nebula.testing import Broker
+
+def until(condition, seconds=60):
+    deadline = time.monotonic() + seconds
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(0.1)
+
+def start(client, handle, topic, **options):
+    worker = threading.Thread(target=client.run, args=(handle, topic), kwargs=dict(options, stop=stop), daemon=True)
+    worker.start()
+    workers.append(worker)
+
+def start_queue(admin, client):
+    def send(job):
+        attempts.append(job.text())
+        if attempts.count(job.text()) == 1:
+            raise Retry(11)
+        sent.append(job.text())
+    admin.publish_many("eu.orders", [(None, each) for each in "abc"])
+    start(client, send, "eu.orders", group="mail.orders", protocol="share")
+    until(lambda: len(attempts) >= 3)
+
+def finish(outcome):
+    stop.set()
+    for worker in workers:
+        worker.join()
+    print(json.dumps(outcome))
+
+stop, workers, attempts, sent = threading.Event(), [], [], []
+"""
+"""The beginning of the programs with a queue whose worker postpones each job once."""
+
+LEAST_PERMISSIONS = f"""{POSTPONING}
+with tempfile.NamedTemporaryFile("w") as file:
+    print(password := "a long password for a test", file=file, flush=True)
+    with Broker(auth="on", admin_password_file=file.name) as broker:
+        users = "admin", "worker", "monitor"
+        admin, worker, monitor = (broker.client(user=each, password=password) for each in users)
+        admin.create_topic("eu.orders", 1)
+        for user in users[1:]:
+            admin.set_password(user, password)
+        admin.add_acls([
+            Acl("User:worker", "read", "topic", "eu.orders"),
+            Acl("User:worker", "read", "group", "mail.orders"),
+            Acl("User:monitor", "describe", "group", "mail.orders"),
+        ])
+        start_queue(admin, worker)
+        try:
+            members = len(monitor.describe_group("mail.orders").members)
+        except ClientError as error:
+            members = type(error).__name__
+        until(lambda: len(sent) == 3)
+        finish(dict(members=members, sent=sorted(sent)))
+"""
+
+
 class OutcomeTests(SynchronousTestCase):
-    def check(self, program: str, expected: dict[str, Any], wrong: dict[Level, dict[str, Any]]) -> None:
+    def check(
+        self, program: str, expected: dict[str, Any], wrong: dict[Level, dict[str, Any]], since: Level = SIXTH
+    ) -> None:
         """:param wrong: by a release's level, its outcomes that were corrected since."""
         self.assertEqual(json.loads(run(None, program)), expected)
-        for release in (each for each in RELEASES if each.level >= SIXTH):
+        for release in (each for each in RELEASES if each.level >= since):
             self.assertEqual(json.loads(run(release, program)), expected | wrong.get(release.level, {}))
 
     def test_jobs(self) -> None:
@@ -140,6 +202,10 @@ class OutcomeTests(SynchronousTestCase):
             }
 
         self.check(JOBS, {"consumer group": outcome(6, ["same key"]), "queue": outcome(5, [])}, {})
+
+    def test_least_permissions(self) -> None:
+        """If this failed, a worker or a monitor would need another ACL after an upgrade."""
+        self.check(LEAST_PERMISSIONS, {"members": 1, "sent": [*"abc"]}, {EIGHTH: {"members": "NotAuthorised"}}, SEVENTH)
 
     def test_doctor(self) -> None:
         """If this failed, a script that waits for `doctor` would stop because of an application's ordinary work."""

@@ -22,7 +22,7 @@ from nebula.cluster.topics import BadTopicName
 from nebula.errors.client import InvalidArgument
 from nebula.levels import RECURRING_SCHEDULES, SCHEDULES
 from nebula.records.recurrence_rules import RecurrenceRule
-from nebula.records.schedules import LEVEL_TOO_LOW, MAX_ID_BYTES, RESERVED_HEADERS, Schedule, schedule_topic
+from nebula.records.schedules import LEVEL_TOO_LOW, MAX_ID_BYTES, Schedule, reserved_header, schedule_topic
 
 PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", "cron", "zone", "every", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
 LISTED = 100
@@ -138,8 +138,8 @@ def _posted_schedules(
     for schedule_id, (key, value, headers, timestamp, partition) in zip(ids, posted.records, strict=True):
         if timestamp != -1:
             raise RecordRequestRefused(400, "A scheduled record has the time of its delivery. Omit its timestamp.")
-        if reserved := RESERVED_HEADERS.intersection(name for name, _content in headers):
-            raise RecordRequestRefused(400, f"The header {min(reserved)} is reserved in a scheduled record.")
+        if reserved := reserved_header(headers, rule is not None):
+            raise RecordRequestRefused(400, f"The header {reserved} is reserved in a scheduled record.")
         stored = Schedule(due_ms, key, value, headers, partition, rule).stored()
         schedules.append(PostedRecord(schedule_id.encode(), *stored, now_ms, 0))
     return posted._replace(records=schedules), ids, max((each.partition or 0 for each in posted.records), default=0)

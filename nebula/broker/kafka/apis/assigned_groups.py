@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from typing import Any, TypeVar
 
 from twisted.python.failure import Failure
@@ -148,8 +148,7 @@ class AssignedGroupApi:
 
         def details(group: ConsumerGroup) -> dict[str, Any]:
             members = [self._consumer_member(group, member) for member in group.roster]
-            self._check_assignments([row["assignment"] for row in members], caller)
-            self._check_assignments([row["target_assignment"] for row in members], caller)
+            self._omit_hidden_topics(members, caller)
             return {"assignor_name": group.assignor, "members": members}
 
         return self._describe(body, caller, ConsumerGroup, "consumer", details)
@@ -225,7 +224,7 @@ class AssignedGroupApi:
 
         def details(group: ShareGroup) -> dict[str, Any]:
             members = [self._share_member(member) for member in group.roster]
-            self._check_assignments([row["assignment"] for row in members], caller)
+            self._omit_hidden_topics(members, caller)
             return {"assignor_name": SIMPLE, "members": members}
 
         return self._describe(body, caller, ShareGroup, "share", details)
@@ -366,17 +365,19 @@ class AssignedGroupApi:
         """:raises GroupError: the group has no topology yet, or the caller may not describe all its topics."""
         if group.topology is None:
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {group.name} is not a streams group.")
-        self._check_topics(group.topology.named(), caller)
-
-    def _check_assignments(self, assignments: Iterable[Any], caller: Caller) -> None:
-        """:raises GroupError: the caller may not describe all topics of these results of `_assignment`."""
-        self._check_topics({row["topic_name"] for each in assignments for row in each["topic_partitions"]}, caller)
-
-    def _check_topics(self, topics: Iterable[str], caller: Caller) -> None:
-        """:raises GroupError: the caller may not describe all these topics. As in Kafka, the error names none."""
-        if not all(self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic) for topic in topics):
-            text = "The described group uses topics that the client is not authorized to describe."
+        if not all(
+            self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name) for name in group.topology.named()
+        ):
+            text = "The described group uses topics that the client is not authorized to describe."  # it names none
             raise GroupError(errors.TOPIC_AUTHORIZATION_FAILED, text)
+
+    def _omit_hidden_topics(self, members: Iterable[Any], caller: Caller) -> None:
+        """Remove from described members the topics that the caller may not describe. Kafka refuses the whole group."""
+        may_see = cache(partial(self.authorizer.may, caller, Operation.DESCRIBE, Resource.TOPIC))
+        for member in members:
+            member["subscribed_topic_names"] = list(filter(may_see, member["subscribed_topic_names"]))
+            for each in filter(None, map(member.get, ("assignment", "target_assignment"))):
+                each["topic_partitions"] = [row for row in each["topic_partitions"] if may_see(row["topic_name"])]
 
     def _describe(
         self,

@@ -113,6 +113,7 @@ class Lag(NamedTuple):
     None: not asked for, or not known."""
 
 
+@fields_in_help
 class GroupReset(dict[TopicPartition, int]):
     """The new offset of each partition, as a dict, and the effects of the reset.
     The counts include offsets that have no record, such as transaction markers."""

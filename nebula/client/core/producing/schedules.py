@@ -38,8 +38,8 @@ from nebula.records.schedules import (
     MAX_ID_BYTES,
     MAX_TARGET_LENGTH,
     NO_DUE_TIME,
-    RESERVED_HEADERS,
     Schedule,
+    reserved_header,
     schedule_topic,
     target_of,
 )
@@ -235,9 +235,8 @@ def schedule_record(
             "timestamp_ms cannot be combined with a schedule: its record has the time of its delivery"
         )
     (key, value, headers, _now), _size, partition = outgoing(key, value, partition, headers, None, now_ms)
-    for name, _content in headers:
-        if name in RESERVED_HEADERS:
-            raise InvalidRecord(f"the header {name} is reserved in a scheduled record")
+    if name := reserved_header(headers, rule is not None):
+        raise InvalidRecord(f"the header {name} is reserved in a scheduled record")
     stored_value, stored_headers = Schedule(first_ms, key, value, headers, partition, rule).stored()
     return schedule_key(uuid4().hex if schedule_id is None else schedule_id), stored_value, 0, stored_headers, None
 

@@ -97,16 +97,18 @@ class GroupAuthorizationTests(QueueTestCase):
             self.allow(Operation.DESCRIBE)
 
     def test_assignments_need_an_acl_on_the_topic(self):
-        """If this failed, an ACL on a group would reveal the topics and partitions that its members read."""
+        """If this failed, an ACL on a group would reveal its members' topics, or not suffice to see its members."""
         epoch = self.assert_ok(self.join())["member_epoch"]
         self.node.step_on(1)
         self.assert_ok(self.join(member_epoch=epoch))
         consumer = beat("m", 0, group_id="c", subscribed_topic_names=["t"], topic_partitions=[])
         self.assert_ok(self.ask("ConsumerGroupHeartbeat", **consumer))
         self.allow(Operation.DESCRIBE, "*", Resource.GROUP)
-        for code, topics in ((errors.TOPIC_AUTHORIZATION_FAILED, set()), (errors.NONE, {"t"})):
+        for topics in set(), {"t"}:
             for api, group in (("ShareGroupDescribe", "g"), ("ConsumerGroupDescribe", "c")):
-                response = self.assert_errors(self.ask(api, group_ids=[group]), code)
+                response = self.assert_ok(self.ask(api, group_ids=[group]))
+                [member] = response["groups"][0]["members"]
+                self.assertEqual({*member["subscribed_topic_names"]}, topics, api)
                 self.assertEqual({*values(response, "topic_name")}, topics, api)
             self.allow(Operation.DESCRIBE)
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, SECOND, SEVENTH, SIXTH, Level
+from nebula.levels import EIGHTH, FIFTH, FIRST, FOURTH, NINTH, SECOND, SEVENTH, SIXTH, Level
 from tests.support import ROOT
 from tests.system.manual.manual import blocks, commands
 from tests.system.upgrades.releases import Release
@@ -296,6 +296,7 @@ nebula members balance --replicas 1
 nebula doctor --bundle -o json
 echo '[topics.orders]' | nebula apply - --check -o json
 """, since=EIGHTH),
+    Step("nebula doctor --allow-fenced", since=NINTH),
     Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
     Step(f"printf %s {shlex.quote(JSON_LINES)} | nebula topic produce json-keys -J", older=" --normalize-json"),
     send("POST", "/topics/posted-keys/records?header=by=curl", JSON_LINES, "application/x-ndjson",
