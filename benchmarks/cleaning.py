@@ -86,16 +86,16 @@ def measure_log(mib: int) -> None:
             plan = log.compaction.plan(
                 log.compaction.candidates(log.end()), settled=0, needed=frozenset(), now_ms=0, delete_after_ms=0
             )
-            finished(plan.begin())
             mapping_s, keys = timed(lambda: finished(make_map(plan)))
             left, writing_s, before = list(plan.segments), 0.0, log.size_bytes
             while left:
                 took, new = timed(lambda: finished(rewrite(plan, keys, left)))
                 writing_s += took
+                log.compaction.announce(left, new.count, lambda _written: None)
                 old, left = left[: new.count], left[new.count :]
                 log.compaction.take_over(old, new)()
                 log.compaction.retire([segment.base for segment in old[1:]])
-            log.compaction.end(keys.end)
+            log.compaction.end(keys.end, lambda _written: None)
             total = mapping_s + writing_s
             print(
                 f"  {what:12} map {records / mapping_s / 1e3:6.0f} k records/s   rewrite "

@@ -74,7 +74,7 @@ CLEANER_BACKOFF = Definition(
     type="long",
     default="15000",
     since=SECOND,
-    doc="Interval between checks for logs to compact. "
+    doc="Interval between checks for logs to compact. The logs that are found are compacted without a pause. "
     "The effective value is at least about one second, and at most the interval "
     "between retention checks.",
 )

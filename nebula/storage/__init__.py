@@ -45,7 +45,8 @@ What each crash leaves behind, and how the next start recovers
     goes below the checkpoint or the mark, they are moved back first.
     *reset*: one replacement of `start` with the next generation; older generations' segments are leftovers.
     *delete_before*: `start` is replaced first; segments wholly before it are leftovers.
-    *compaction*: old segments, new ones, or some of both; `Compaction` in `log.py` goes through its steps.
+    *removal*: the whole log, or a directory without `start`, which is no log.
+    *compaction*: old segments, new ones, or some of both; `compaction.py` goes through its steps.
     *checkpoint, start, cleaning, quarantine, fence*: the old file or the new one.
     *the process alone*: bytes that are only in the page cache. After a failed fsync the OS counts them as written, and
     a later fsync skips them. So everything after the mark is written again, and synced, before Raft may count it as
@@ -75,7 +76,8 @@ Off the hot path
     The `Background` creates logs, writes checkpoints, indexes of full segments and start records, and checkpoints and
     grows the journal. It also truncates a last segment, while the log's appends wait. Other truncations, reset and
     `delete_before` sync in place: they are rare, and Raft relies on them being durable when they return. Each of them
-    first withdraws the background's jobs on the log's files (`background.py`).
+    first withdraws the background's jobs on the log's files (`background.py`). A second `Background` deletes obsolete
+    segments and whole logs, so that nothing waits behind that.
 
 Caveats
     Sealed segments (the full ones, which do not change) are not read at a start. Corruption there is found by a reader,

@@ -63,8 +63,6 @@ class CheckpointWriter:
         self._counted = chain.appended - behind
         """How much the chain had appended when the checkpoint last moved."""
         self.busy = False
-        self.is_renewing = False
-        """Whether the job of `renew_soon` has not finished."""
 
     @property
     def behind(self) -> int:
@@ -153,7 +151,6 @@ class CheckpointWriter:
         made = self._make(position, NOWHERE)
         if made is None:
             raise InvariantBroken(f"no checkpoint can be made at {position}")
-        self.is_renewing = True
         self._write_soon(made.checkpoint, then)
 
     def _write_soon(self, checkpoint: Checkpoint, then: Callable[[], None]) -> None:
@@ -166,7 +163,7 @@ class CheckpointWriter:
             then()
 
         def done(error: BaseException | None) -> None:
-            self.busy = self.is_renewing = False
+            self.busy = False
             if error is None:
                 self.written, self._list = checkpoint.position, named[0]
                 return
@@ -178,7 +175,7 @@ class CheckpointWriter:
 
     def _withdrawn(self) -> None:
         """The job was withdrawn. The checkpoint may have been written or not, so `claimed` stays."""
-        self.busy = self.is_renewing = False
+        self.busy = False
 
     # ── making one ──────────────────────────────────────────────────────────────────────────────────────────────────
 

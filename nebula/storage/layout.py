@@ -26,7 +26,7 @@
                 snapshot-0, snapshot-1              producers' state at some place: a cache; see `snapshots.py`
                 GENERATION-TERM-OFFSET.log          a segment; TERM-OFFSET is the Position of its first byte
                 GENERATION-TERM-OFFSET.index        its sparse index: a cache
-                GENERATION-TERM-OFFSET.cleaned      a segment being rewritten; see `log.py`
+                GENERATION-TERM-OFFSET.cleaned      a segment being rewritten; see `compaction.py`
 
 The names of segments sort in the order of the log. A log's directory is named after its topic, so its name is checked:
 it must not lead out of the data directory. The longest topics do not fit there with their group: such a name is cut,

@@ -7,7 +7,8 @@ It is put together from parts. Each part owns its state, and no other changes it
     durability.py          how much of the log is on this disk, and how much on a quorum
     checkpoint_writer.py   how much the next start need not read
     obsolete_segments.py   deleting the files of segments that it has given up
-    this module            moving the start, and replacing segments by smaller ones
+    compaction.py          replacing segments by smaller ones
+    this module            moving the start
 
 Rules:
 
@@ -35,27 +36,24 @@ from nebula.records.entries import Entry, Run, StartRecord
 from nebula.storage.background import Background, ImmediateBackground, LogJobs, Work
 from nebula.storage.chain import Chain, ChainJournal, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
+from nebula.storage.compaction import Compaction
 from nebula.storage.creation import create_log
 from nebula.storage.cut_off_segments import CutOffSegments
 from nebula.storage.disk import Disk, Syncable, is_full
 from nebula.storage.durability import Durability, SyncMark
-from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.expired_batches import expired_batches
 from nebula.storage.layout import LogLayout, SegmentFiles
 from nebula.storage.obsolete_segments import ObsoleteSegments
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.recovery import Recovery
-from nebula.storage.rewriting import CompactionPlan, RewrittenSegment
 from nebula.storage.scrub import ScrubResult, scrub
 from nebula.storage.sealed import Sealed
 from nebula.storage.segment import CorruptLog, OpenSegment, Segment, walk
 from nebula.storage.small_files import (
     REPLICATED,
-    Cleaning,
     Quarantine,
     decode_start,
     encode_start,
-    read_cleaning,
 )
 from nebula.storage.snapshots import Snapshots
 
@@ -130,7 +128,7 @@ class NebulaLog(Outlined):
         )
         self.ages = Ages(files, chain)
         self.beginning = LogStart(files, self._jobs, self.obsolete, chain, outline, safe, checkpoints)
-        self.compaction = Compaction(files, chain, outline, safe, checkpoints)
+        self.compaction = Compaction(files, self._jobs, chain, outline, safe, checkpoints)
 
     @classmethod
     def open(
@@ -513,137 +511,6 @@ class Ages:
         row = self._chain.rows[number]
         batches = walk(self._chain.view(number).file, 0, row.base, row.size)
         return next((batch.header for batch in batches if batch.header.count and not batch.header.is_control), None)
-
-
-class Compaction:
-    """A pass reads the sealed, committed segments of a log, and replaces them by fewer, smaller ones.
-
-    The slow work is done by jobs (`rewriting.py`), in steps, on files that nothing else changes. Between two jobs the
-    log takes over the result of the last one. Methods run on the reactor's thread, unless they say otherwise. These are
-    the steps of a pass, and what a crash leaves of them:
-
-    1. *Begin*: the `cleaning` file says, durably, that a pass is in progress. If a crash follows, the next start trusts
-       neither the checkpoint's rows nor the indexes. It reads the whole log, and the chain of batches decides.
-    2. *Map*: find the last offset of each key in the part that was not compacted yet,
-       as far as memory allows (`MAP_BYTES`). Nothing is written.
-    3. *Rewrite*: write a `.cleaned` file for each group of segments that together make one, and sync it.
-       A start removes such files.
-    4. *Take over*: the `.cleaned` file gets the name of the group's first segment. That name is durable before the
-       group's other segments are removed. After a crash the first segment's file is the old one or the new one. After
-       the old one the chain continues with the group's other segments. After the new one it continues with what
-       followed the group, and the others are removed.
-    5. *End*: write a checkpoint with the present rows.
-       Then the `cleaning` file says that no pass is in progress, and how far the log is compacted.
-
-    `nebula.records.compaction` has the rules for a batch. Segments are rewritten oldest first. So when a tombstone is
-    removed, the older records of its key are gone already, and no crash can bring a deleted key back.
-    """
-
-    def __init__(
-        self, files: SegmentFiles, chain: Chain, outline: Outline, durability: Durability, checkpoints: CheckpointWriter
-    ) -> None:
-        self._files = files
-        self._chain = chain
-        self._outline = outline
-        self._durability = durability
-        self._checkpoints = checkpoints
-        self._cleaning = read_cleaning(files)
-
-    @property
-    def clean(self) -> Position:
-        """The position before which the log is compacted, so that only the newest record of each key is left."""
-        return self._cleaning.clean
-
-    # ── a pass ──────────────────────────────────────────────────────────────────────────────────────────────────────
-
-    def candidates(self, commit: Position) -> list[Segment]:
-        """The segments that may be compacted, oldest first: sealed, committed, durable, checkpointed,
-        and out of the journal.
-
-        There are none while the previous pass's end is being written.
-        The next pass would write the same file, on another thread.
-        """
-        if self._checkpoints.is_renewing:
-            return []
-        limit = min(commit, self._durability.persisted, self._checkpoints.written)
-        limit = min(limit, self._chain.replayed_from)
-        return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
-
-    def awaits_checkpoint(self) -> bool:
-        """Whether there are sealed segments that the checkpoint does not cover yet,
-        and that therefore cannot be compacted."""
-        rows = self._chain.rows
-        return len(rows) > 1 and rows[-2].end > self._checkpoints.written
-
-    def plan(
-        self,
-        segments: Sequence[Segment],
-        *,
-        settled: Offset,
-        needed: frozenset[Offset],
-        now_ms: int,
-        delete_after_ms: int,
-        ended: EndedTransactions | None = None,
-    ) -> CompactionPlan:
-        """Plan a pass over `segments`, which are the first of the candidates."""
-        self._cleaning = replace(self._cleaning, running=True)
-        return CompactionPlan(
-            files=self._files,
-            clean=self.clean,
-            segments=list(segments),
-            start=self._outline.start.position,
-            settled=settled,
-            needed=needed,
-            now_ms=now_ms,
-            delete_after_ms=delete_after_ms,
-            segment_bytes=self._chain.segment_bytes,
-            ended=ended or EndedTransactions(),
-        )
-
-    def take_over(self, old: Sequence[Segment], new: RewrittenSegment) -> Callable[[], None]:
-        """Replace `old` by a rewritten segment.
-        Returns the function that syncs its name, to be called in the background."""
-        self._chain.replace(old, new.segment, new.index, new.path)
-        disk, directory = self._files.disk, self._files.layout.directory
-        return lambda: disk.sync_dir(directory)
-
-    def retire(self, bases: Sequence[Position]) -> None:
-        """Remove the segments that a rewritten one has replaced, now that its name is durable."""
-        self._chain.retire(bases)
-
-    def discard(self, new: RewrittenSegment) -> None:
-        """Delete a rewritten file that is not needed."""
-        with suppress(FileNotFoundError):
-            self._files.disk.unlink(new.path)
-
-    def end(self, clean: Position) -> bool:
-        """End a pass. False if another checkpoint is being written: then call it again later."""
-        if self._checkpoints.busy:
-            return False
-        cleaning = Cleaning(self._files.generation, clean)
-        disk, path = self._files.disk, self._files.layout.cleaning
-        self._checkpoints.renew_soon(lambda: disk.replace_file(path, cleaning.encode()))
-        self._cleaning = cleaning
-        return True
-
-    # ── what comes in between ───────────────────────────────────────────────────────────────────────────────────────
-
-    def cut(self, position: Position) -> None:
-        """The log is cut at `position`.
-        What a leader sends after it is not compacted: the leader may have compacted less."""
-        if self.clean > position:
-            self._write(replace(self._cleaning, clean=position))
-
-    def conclude(self) -> None:
-        """End a pass that a crash has interrupted, with a checkpoint of the present rows.
-        Called when the log is opened."""
-        if self._cleaning.running:
-            self._checkpoints.renew(min(self._checkpoints.written, self._chain.end))
-            self._write(replace(self._cleaning, running=False))
-
-    def _write(self, cleaning: Cleaning) -> None:
-        self._files.disk.replace_file(self._files.layout.cleaning, cleaning.encode())
-        self._cleaning = cleaning  # not before: if the disk is full, this will be tried again
 
 
 SLICE_SEGMENTS = 8

@@ -2,7 +2,7 @@
 
 Rules:
 
-1. Up to the checkpoint only its last batch is read.
+1. Up to the checkpoint only its last batch is read, and the segments that compaction was replacing.
    After it every batch must continue the chain and have a good checksum. The log ends at the first that does not.
 2. If the log ends before the checkpoint, the mark or an older quarantine, that is bit rot.
    The `quarantine` file is durable before a byte is cut.
@@ -22,6 +22,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
 from os.path import basename
 
 from nebula.model import START, DecodeError, GroupMembers, Position
@@ -82,6 +84,8 @@ class Recovery:
         self._verify = verify
         self._sealed = Sealed(files, LogJobs(ImmediateBackground()))
         self._bases: list[Position] = []
+        self._replaced: set[Position] = set()
+        """The files that an interrupted compaction has replaced, but not removed."""
         self._changed = False
         """Files were created or removed. Then the directory must be synced."""
         self._known = self._marked = marked
@@ -152,7 +156,8 @@ class Recovery:
         self._bases = [base for generation, base in segments if generation == self._files.generation]
         self._has_remains = basename(self._layout.remains) in names
         self.obsolete = [each for each in segments if each[0] < self._files.generation]
-        deletes = bool(self.obsolete) or any(base < self._start.position for base in self._bases)
+        cleaning = read_cleaning(self._files)
+        deletes = cleaning.running or bool(self.obsolete) or any(base < self._start.position for base in self._bases)
         if deletes or self._marked is None or any(base >= self._marked for base in self._bases):
             self._disk.sync_dir(self._layout.directory)  # the names of files may be only in the page cache too
         if any(name.endswith(".cleaned") for name in names):
@@ -161,14 +166,15 @@ class Recovery:
         if self._marked is None or quarantined:  # the process that made the log may have died before its first sync
             write_again(self._disk, self._layout.start)
         checkpoint = self._read_checkpoint() if basename(self._layout.checkpoint) in names else None
-        rewriting = read_cleaning(self._files).running
-        if rewriting:
+        if cleaning.running:
             mark_rare("recovery finds an interrupted compaction")
-            self._remove(".index")  # like the checkpoint's rows, they may describe segments that were replaced
+            self._remove_indexes(cleaning.replacing)
         if quarantined:
             self._know(self._read_quarantine())
-        doubted = (quarantined and not self._surveyed) or rewriting or self._verify
+        doubted = (quarantined and not self._surveyed) or (cleaning.running and not cleaning.replacing) or self._verify
         whole = checkpoint.whole(self._disk, self._layout) if checkpoint is not None and not doubted else None
+        if whole is not None and cleaning.replacing is not None:
+            whole = yield from self._with_present_rows(whole, *cleaning.replacing)
         if whole is None or not self._resume(whole):
             self._from_scratch()
         yield from self._extend()
@@ -187,6 +193,17 @@ class Recovery:
         for path in self._layout.leftovers(self._disk, suffix):
             self._disk.unlink(path)
             self._changed = True
+
+    def _remove_indexes(self, replacing: tuple[Position, Position] | None) -> None:
+        """Remove the indexes that may describe segments which compaction has replaced."""
+        if replacing is None:
+            return self._remove(".index")
+        first, end = map(self._files.index, replacing)  # the names sort in the order of the log
+        for path in self._layout.leftovers(self._disk, ".index"):
+            if first <= path < end:
+                self._disk.unlink(path)
+                self._changed = True
+        return None
 
     def _know(self, position: Position) -> None:
         self._known = max(self._known or position, position)
@@ -222,12 +239,43 @@ class Recovery:
 
     # ── believing ───────────────────────────────────────────────────────────────────────────────────────────────────
 
+    def _with_present_rows(
+        self, checkpoint: Checkpoint, first: Position, end: Position
+    ) -> Generator[None, None, Checkpoint | None]:
+        """Read the segments from `first` to `end`, and put their rows into the checkpoint.
+        Return None if they do not fill the gap."""
+        before = [row for row in checkpoint.segments if row.base < first or row.end <= self._start.position]
+        doubted = [row for row in checkpoint.segments[len(before) :] if row.base < end]
+        if not doubted:
+            return checkpoint
+        at, until, bases, rows = doubted[0].base, doubted[-1].end, set(self._bases), list[Segment]()
+        while at < until and at in bases:
+            bases.remove(at)
+            rows.append((yield from self._read_sealed(at)))
+            at = rows[-1].end
+        if at != until:
+            return None
+        self._replaced = {base for base in bases if doubted[0].base < base < until}
+        return replace(checkpoint, segments=(*before, *rows, *checkpoint.segments[len(before) + len(doubted) :]))
+
+    def _read_sealed(self, base: Position) -> Generator[None, None, Segment]:
+        """Read a sealed segment as far as it is intact, and store its index."""
+        segment, index, rest_at = Segment(base, base, 0, -1, NO_BATCH), SparseIndex(base), STEP_BYTES
+        with closing(self._files.open(base)) as file, suppress(UnreadableLog):
+            for batch in walk(file, 0, base, file.size(), check=True):
+                note(segment, index, batch.end, batch.header.size, newest_of(batch), batch.header.crc)
+                if segment.size >= rest_at:
+                    rest_at = segment.size + STEP_BYTES
+                    yield
+        self._sealed.store(segment, index)
+        return segment
+
     def _resume(self, checkpoint: Checkpoint) -> bool:
         """Believe the checkpoint, if its files are there and its last batch is in them."""
         bases = [row.base for row in checkpoint.segments]
         rows = [row for i, row in enumerate(checkpoint.segments) if self._is_needed(bases, i)]
         last = rows[-1]
-        here = [base for base in self._bases if rows[0].base <= base <= last.base]
+        here = [base for base in self._bases if rows[0].base <= base <= last.base and base not in self._replaced]
         if checkpoint.position < self._start.position or here != [row.base for row in rows]:
             return False
         file = self._files.open(last.base)

@@ -1,5 +1,5 @@
 """Rewriting: the jobs of a compaction pass. They read and write files that nothing else changes.
-`log.py` explains a pass."""
+`compaction.py` explains a pass."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ from nebula.storage.segment import (
     read_batch,
     walk,
 )
-from nebula.storage.small_files import Cleaning
 
 RewritingSteps = Generator[None, None, Any]
 MAP_BYTES = 64 << 20
-"""Memory for the map of one pass. A node has one pass at a time. Keys that do not fit wait for the next pass."""
+"""Memory for the map of one pass. Keys that do not fit wait for the next pass."""
 STEP_BYTES = 64 << 10
 """Uncompressed bytes in one step. A batch is never divided, so a step may be longer."""
 BUFFER = 1 << 20
@@ -61,12 +60,6 @@ class CompactionPlan:
     def open(self, segment: Segment) -> File:
         """Open a segment's file with a new descriptor, which only this pass uses."""
         return self.files.disk.open(self.files.segment(segment.base))
-
-    def begin(self) -> RewritingSteps:
-        """Job: record in the `cleaning` file that a pass is in progress."""
-        cleaning = Cleaning(self.files.generation, self.clean, running=True)
-        self.files.disk.replace_file(self.files.layout.cleaning, cleaning.encode())
-        yield
 
 
 class ReplacedOffsets:

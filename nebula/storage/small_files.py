@@ -7,7 +7,7 @@ leaves the old file or the new one.
                  Replaced when a log is created, starts a new generation, or has a prefix deleted.
     quarantine   JSON (`Quarantine`). Replaced before corrupt data is truncated, and removed when the replica has
                  caught up.
-    cleaning     CRC-32C, then JSON (`Cleaning`). Replaced at the start of a pass, and after the checkpoint at its end.
+    cleaning     CRC-32C, then JSON (`Cleaning`). Replaced before a pass replaces segments, and at its end.
 
 The *generation* increases when a replica discards its log and copies the leader's. Segments of older generations are
 then obsolete.
@@ -93,8 +93,8 @@ class Quarantine(NamedTuple):
         return found
 
 
-# The cleaning file: how far a log is compacted, and whether a compaction pass is in progress.  After a crash during a
-# pass, a start believes neither the checkpoint's rows nor the indexes: their segments may have been replaced.
+# The cleaning file: how far a log is compacted, and which segments a pass may have replaced since the last
+# checkpoint. A start believes neither the checkpoint's rows nor the indexes of these.
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,23 +105,26 @@ class Cleaning:
     clean: Position = START
     """Everything before this place is compacted."""
     running: bool = False
-    """A pass has begun, and is not finished."""
+    """Segments may have been replaced since the last checkpoint."""
+    replacing: tuple[Position, Position] | None = None
+    """The range of those segments; None if they may be anywhere."""
 
     def encode(self) -> bytes:
-        """CRC-32C, then JSON."""
-        return with_checksum(json.dumps([self.generation, self.clean, self.running]).encode())
+        """CRC-32C, then JSON. Releases up to 0.6.0 take a range for true, and then read the whole log."""
+        return with_checksum(json.dumps([self.generation, self.clean, self.replacing or self.running]).encode())
 
     @classmethod
     def decode(cls, data: bytes) -> Cleaning:
         """Decode the file's content. :raises DecodeError: it is corrupt."""
         generation, clean, running = json.loads(checked_body(data, "a cleaning file"))
-        return cls(generation, Position(*clean), running)
+        replacing = (Position(*running[0]), Position(*running[1])) if isinstance(running, list) else None
+        return cls(generation, Position(*clean), bool(running), replacing)
 
 
 def read_cleaning(files: SegmentFiles) -> Cleaning:
     """Read the compaction state of this generation of the log.
 
-    If it is corrupt, nothing counts as compacted, and a pass may have been in progress.
+    If it is corrupt, nothing counts as compacted, and any segment may have been replaced.
     """
     if not files.disk.exists(files.layout.cleaning):
         return Cleaning(files.generation)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
+import json
 import random
 from typing import Any
 
@@ -12,9 +14,9 @@ from nebula.model import START, InvariantBroken, Position
 from nebula.records import compaction as records
 from nebula.records.batch import read_header, stamp, walk
 from nebula.records.compaction import is_filler
-from nebula.records.entries import DATA, Entry
+from nebula.records.entries import DATA, Entry, with_checksum
 from nebula.records.record import build_batch, read_records
-from nebula.storage import CorruptLog, NebulaLog, rewriting
+from nebula.storage import CorruptLog, NebulaLog, compaction, recovery, rewriting, segment
 from nebula.storage.rewriting import ENTRY_BYTES, RewritingSteps, make_map, rewrite
 from tests.storage.world import PATH, ByHand, PowerCut, StoppableDisk, content, create, mark, reopen, settle, voters
 from tests.support.shared_clusters import spoiled
@@ -70,18 +72,20 @@ def compact(log: NebulaLog, **more: Any) -> None:
     map_bytes = settings.pop("map_bytes", 1 << 20)
     plan = log.compaction.plan(log.compaction.candidates(log.end()), **settings)
     plan = type(plan)(**{name: getattr(plan, name) for name in plan.__slots__} | {"map_bytes": map_bytes})
-    finish(plan.begin())
     keys = finish(make_map(plan))
-    left = [segment for segment in plan.segments if segment.base < keys.end]
+    left = [row for row in plan.segments if row.base < keys.end]
     while left:
         new = finish(rewrite(plan, keys, left))
-        old, left = left[: new.count], left[new.count :]
+        old = left[: new.count]
         if new.changed:
+            if not log.compaction.is_announced(old):
+                log.compaction.announce(left, new.count, lambda _written: None)
             log.compaction.take_over(old, new)()
-            log.compaction.retire([segment.base for segment in old[1:]])
+            log.compaction.retire([row.base for row in old[1:]])
         else:
-            log.compaction.discard(new)
-    assert log.compaction.end(keys.end)
+            log.compaction.discard(old[0].base)
+        left = left[new.count :]
+    log.compaction.end(keys.end, lambda _written: None)
 
 
 def table(log: NebulaLog) -> dict[bytes | None, tuple[int, bytes | None]]:
@@ -121,16 +125,20 @@ class PassTests(SynchronousTestCase):
         again = reopen(self.disk, 400)
         self.assertEqual((content(again), again.quarantine), (content(self.log), None))
 
-    def test_no_pass_begins_while_the_last_end_is_written(self) -> None:
-        """If this failed, two threads would replace the file `cleaning` at once, which stops the node."""
-        background = ByHand()
+    def test_no_segment_is_replaced_before_that_is_announced(self) -> None:
+        """If this failed, a start would believe the checkpoint's row of a segment that has changed."""
+        background, outcomes = ByHand(), []
         log = create(StoppableDisk(), 400, background=background)
         fill(log)
         background.run()
-        compact(log)
-        self.assertEqual(log.compaction.candidates(log.end()), [])
+        self.assertRaises(InvariantBroken, compact, log)
         background.run()
-        self.assertEqual(log.compaction.candidates(log.end()), list(log.rows()[:-1]))
+        rows = log.rows()
+        self.assertEqual([log.compaction.is_announced(rows[:count]) for count in (1, 9)], [True, False])
+        log.compaction.announce(rows[9:], 1, outcomes.append)
+        background.work()
+        log.truncate(log.end())
+        self.assertEqual((outcomes, log.compaction.is_announced(rows[:1])), ([False], False))
 
     def test_records_that_cannot_be_read_stay(self) -> None:
         """If this failed, one batch of a broken client would stop every replica for good,
@@ -323,6 +331,72 @@ class CrashTests(SynchronousTestCase):
         """Broken: some crash in the middle of a pass loses a record that counts,
         or leaves a log that does not start."""
         self.test_every_operation(1)
+
+    def test_a_start_reads_only_the_segments_that_were_being_replaced(self) -> None:
+        """If this failed, a stop or a crash during a pass would make the next start read the whole log."""
+        walked: list[Position] = []
+        self.patch(recovery, "walk", lambda *args, **more: walked.append(args[2]) or segment.walk(*args, **more))
+        counts, ended, stop = set(), False, 0
+        while not ended:
+            stop += 1
+            disk = StoppableDisk()
+            disk.loses_names = True
+            log = create(disk, 200)
+            write(log, mark(1, log.end()))
+            for number in range(24):
+                write(log, keyed(log.end(), (b"k%d" % (number // 2), b"v" * 20)))
+            log.checkpoint()
+            before, disk.stop_at = table(log), disk.count + stop
+            with contextlib.suppress(PowerCut):
+                compact(log)
+                ended = True
+            disk.stop_at = -1
+            if stop % 2:
+                disk.crash(random.Random(stop))
+            walked.clear()
+            log = reopen(disk, 200)
+            counts.add(len(walked))
+            self.assertEqual((table(log), len(disk.files())), (before, len(log.rows())), stop)
+            self.assertEqual(reopen(disk, 200, verify=True).rows(), log.rows(), stop)
+        self.assertEqual((counts, len(log.rows()) > 8), ({1, 2}, True))
+
+    def interrupted(self) -> tuple[StoppableDisk, NebulaLog]:
+        """A log whose pass has replaced segments, and has written no checkpoint since."""
+        self.patch(compaction, "MAX_RANGES", 1)
+        disk = StoppableDisk()
+        log = create(disk, 400)
+        fill(log)
+        self.patch(log.compaction, "end", lambda *_: None)
+        compact(log)
+        return disk, log
+
+    def test_a_pass_of_an_earlier_release(self) -> None:
+        """If this failed, a log would not open whole after 0.6.0 was stopped during its compaction."""
+        disk, log = self.interrupted()
+        disk.replace_file(PATH + "/cleaning", with_checksum(b"[1, [0, 0], true]"))
+        again = reopen(disk, 400)
+        self.assertEqual((again.rows(), content(again), again.quarantine), (log.rows(), content(log), None))
+
+    def test_an_earlier_release_sees_the_pass(self) -> None:
+        """If this failed, 0.6.0 could not decode the file, or would believe the rows of replaced segments."""
+        disk, _log = self.interrupted()
+        _generation, _clean, running = json.loads(disk.read_file(PATH + "/cleaning")[4:])
+        self.assertTrue(running)
+
+    def test_the_start_moves_before_the_next_checkpoint(self) -> None:
+        """If this failed, a log whose pass was given up for retention would lose records at the next start."""
+        disk, log = self.interrupted()
+        start = log.record_at(log.rows()[1].base, 0, b"")
+        log.beginning.write(start, lambda _error: log.beginning.begin(start))
+        again = reopen(disk, 400)
+        self.assertEqual((again.rows(), content(again), again.quarantine), (log.rows(), content(log), None))
+
+    def test_a_replaced_segment_is_corrupt(self) -> None:
+        """If this failed, a start would leave a gap in the log, instead of having it repaired."""
+        disk, log = self.interrupted()
+        disk.damage(disk.files()[1], 30)
+        again = reopen(disk, 400)
+        self.assertEqual((again.end(), again.quarantine), (log.rows()[1].base, log.end()))
 
     def crash_at(self, stop: int, seed: int) -> bool:
         """True if the pass ended before that operation."""

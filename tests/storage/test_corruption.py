@@ -179,7 +179,7 @@ class SmallFileTests(SynchronousTestCase):
                 log = create(disk, mark=mark_on(disk))
                 entries = fill(log, 8)
                 log.snapshots.save(log.end(), b"state")
-                log.compaction.end(START)
+                log.compaction.end(START, self.assertTrue)
                 tick(log)
                 log.close()
                 damaged = [inode for path, inode in disk.by_path().items() if path.endswith(name)]

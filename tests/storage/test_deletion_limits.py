@@ -72,7 +72,7 @@ class CompactionTests(SynchronousTestCase):
         plan = self.log.compaction.plan(
             self.log.rows()[:3], settled=0, needed=frozenset(), now_ms=NOW, delete_after_ms=0
         )
-        finish(plan.begin())
+        self.log.compaction.announce(plan.segments, 1, self.assertTrue)
         old = plan.segments[:1]
         self.log.compaction.take_over(old, finish(rewrite(plan, finish(make_map(plan)), old)))()
         rows = self.log.rows()

@@ -1,15 +1,27 @@
-"""Compaction: which log is next, and a pass over it from the first job to the last. A node makes one pass at a time.
+"""Compaction: which log is next, and a pass over it from the first job to the last.
 
 Every replica compacts its own log, also where it does not lead. Replicas hold the same records, not the same bytes.
 
-Every 15 s (`log.cleaner.backoff.ms`), the node picks the log that would benefit most. A pass handles about 330,000 keys
-(64 MiB of memory), and leaves the rest for the next pass.
+Rules:
+
+1. Every 15 s (`log.cleaner.backoff.ms`), the node adds the logs that have become due to the end of a queue: first the
+   overdue ones, then by their dirty ratio. A log that is still due after its pass goes to the end again.
+2. Passes follow each other without a pause while the queue has a log.
+3. A few passes run at a time, in alternating steps (`SLOTS`). Only one of them may be over a large log, so the others
+   never wait for a long pass.
+4. A pass handles as many keys as fit into its slot's memory, 1.7 million at most. The rest is left for the next pass.
+5. Moving a log's start takes priority. Its pass is given up, and the log gets another. That one is given up only for
+   a client's DeleteRecords, so that retention cannot keep a large log from ever being compacted.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TypeVar
+import math
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
 
 from attrs import define
 from twisted.internet.defer import Deferred
@@ -20,21 +32,34 @@ from nebula.broker.process.jobs import Job
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.upkeep.cleaner import Cleaner
+from nebula.broker.upkeep.cleaner import Cleaner, is_start_awaited
 from nebula.broker.upkeep.retention import pieces_of
 from nebula.cluster.cleaning import CompactionConfig, CompactionGain, compaction_gain, is_due
 from nebula.cluster.config_edits import CLEANER_BACKOFF, in_force
 from nebula.cluster.producers import ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, Offset, TopicPartition
+from nebula.storage.compaction import Outcome
 from nebula.storage.ended_transactions import EndedTransactions
-from nebula.storage.log import SLICE_SEGMENTS
-from nebula.storage.rewriting import CompactionPlan, KeyMap, RewrittenSegment, make_map, rewrite
+from nebula.storage.rewriting import MAP_BYTES, KeyMap, RewrittenSegment, make_map, rewrite
 from nebula.storage.segment import Segment
 
 R = TypeVar("R")
 UNITS = 30
 """Work of judging one log, in microseconds."""
+MAX_RETIRED_AT_ONCE = 8
+"""The replaced segments that are deleted in one reactor turn."""
+
+
+class Slot(NamedTuple):
+    """The limits of one of the passes that run at the same time. It takes the first log of the queue that fits."""
+
+    max_log_bytes: float
+    map_bytes: int
+
+
+SLOTS = (Slot(math.inf, MAP_BYTES), Slot(128 << 20, MAP_BYTES // 4), *[Slot(1 << 20, MAP_BYTES // 16)] * 3)
+"""A pass in the second slot takes seconds. One over a tiny log mostly waits for syncs and for the others' steps."""
 
 
 def compactable(replica: Replica) -> list[Segment]:
@@ -65,17 +90,34 @@ def estimate_gain(replica: Replica, now_ms: int, policy: CompactionConfig) -> Co
 
 
 class CompactionPass:
-    """One pass over one log. It is over when `cleaner.is_busy(replica)` is False."""
+    """One pass over one log."""
 
     log = Logger()
 
-    def __init__(self, cleaner: Cleaner, replica: Replica, count: int, now_ms: int, policy: CompactionConfig) -> None:
-        """Over the first `count` segments that are compactable."""
+    def __init__(
+        self,
+        cleaner: Cleaner,
+        replica: Replica,
+        count: int,
+        now_ms: int,
+        policy: CompactionConfig,
+        *,
+        map_bytes: int = MAP_BYTES,
+        is_retry: bool = False,
+        over: Callable[[], None] = lambda: None,
+    ) -> None:
+        """Begin a pass over the first `count` segments that are compactable.
+
+        :param is_retry: the previous pass over this log did not end.
+        :param over: called once when the pass has ended or was given up. It must not use the log in the same call.
+        """
         self._cleaner = cleaner
         self._replica = replica
-        log = replica.log
-        self._before = log.size_bytes
-        self._plan: CompactionPlan = log.compaction.plan(
+        self._over: Callable[[], None] | None = over
+        self._is_retry = is_retry
+        self._compaction = replica.log.compaction
+        self._before = replica.log.size_bytes
+        plan = self._compaction.plan(
             compactable(replica)[:count],
             settled=replica.compacted,
             needed=replica.producers.state.base_offsets(),
@@ -83,48 +125,65 @@ class CompactionPass:
             delete_after_ms=policy.tombstone_ms,
             ended=ended_transactions(replica, replica.compacted),
         )
+        self._plan = replace(plan, map_bytes=map_bytes)
         self._keys: KeyMap
-        self._left: Sequence[Segment] = self._plan.segments
-        self._run(self._plan.begin(), lambda _none: self._run(make_map(self._plan), self._mapped))
+        self._left: Sequence[Segment] = ()
+        """The segments that are still to be replaced. Only the first can have a rewritten file."""
+        self._run(make_map(self._plan), self._mapped, self._gives_way)
 
-    def _run(self, job: Job[R], then: Callable[[R], None]) -> None:
-        self._cleaner.work(self._replica, job, then)
+    def _run(self, job: Job[R], then: Callable[[R], None], gives_way: Callable[[], bool] = lambda: False) -> None:
+        self._cleaner.work(self._replica, job, then, self._ended, gives_way)
+
+    def _write(self, begin: Callable[[Outcome], None], then: Callable[[], None]) -> None:
+        """Let the log write its `cleaning` file, after the checkpoint that may be in progress."""
+        if self._compaction.is_checkpointing:
+            begin, then = self._compaction.after_checkpoint, partial(self._write, begin, then)
+        self._cleaner.wait(self._replica, begin, then, self._ended)
+
+    def _gives_way(self) -> bool:
+        """Whether the log's start has to move first (rule 5)."""
+        replica = self._replica
+        return is_start_awaited(replica) if self._is_retry else replica.start_goal > replica.log.log_start
 
     def _mapped(self, keys: KeyMap) -> None:
         self._keys = keys
+        self._left = [segment for segment in self._plan.segments if segment.base < keys.end]
         self._next()
 
     def _next(self) -> None:
-        """Continue with the next segments, or end the pass.
-        Moving the log start takes priority, and the log then gets another pass later."""
-        log = self._replica.log
-        if self._replica.start_goal > log.log_start:
-            return self._cleaner.move(self._replica)
-        self._left = [segment for segment in self._left if segment.base < self._keys.end]
+        """Continue with the next segments, or end the pass."""
         if not self._left:
-            return self._end()
-        self._run(rewrite(self._plan, self._keys, self._left), self._rewritten)
+            self._write(self._end, self._finish)
+        elif self._gives_way():
+            self._cleaner.move(self._replica)
+        else:
+            self._run(rewrite(self._plan, self._keys, self._left), self._rewritten, self._gives_way)
 
     def _rewritten(self, new: RewrittenSegment) -> None:
-        log = self._replica.log
-        old, self._left = self._left[: new.count], self._left[new.count :]
+        old = self._left[: new.count]
         if not new.changed:
-            log.compaction.discard(new)
-            return self._next()
-        sync = log.compaction.take_over(old, new)
-        self._run(_call(sync), lambda _none: self._retire(old[1:]))
+            self._compaction.discard(old[0].base)
+            self._left = self._left[new.count :]
+            self._next()
+        elif self._compaction.is_announced(old):
+            sync = self._compaction.take_over(old, new)
+            self._left = self._left[new.count :]
+            self._run(_call(sync), lambda _none: self._retire(old[1:]))
+        else:
+            self._write(partial(self._compaction.announce, self._left, new.count), lambda: self._rewritten(new))
 
     def _retire(self, old: Sequence[Segment]) -> None:
         """Remove replaced segments, a few per reactor turn: one compacted segment may have replaced thousands."""
-        self._replica.log.compaction.retire([segment.base for segment in old[:SLICE_SEGMENTS]])
-        if rest := old[SLICE_SEGMENTS:]:
+        self._compaction.retire([segment.base for segment in old[:MAX_RETIRED_AT_ONCE]])
+        if rest := old[MAX_RETIRED_AT_ONCE:]:
             return self._run(_call(lambda: None), lambda _none: self._retire(rest))
         return self._next()
 
-    def _end(self) -> None:
-        if not self._replica.log.compaction.end(self._keys.end):
-            return self._run(_call(lambda: None), lambda _none: self._end())  # another checkpoint is on its way: wait
+    def _end(self, done: Outcome) -> None:
         self._replica.producers.state.transactions.aborted.forget(self._keys.end.offset)  # their records are gone
+        self._compaction.end(self._keys.end, done)
+
+    def _finish(self) -> None:
         self.log.info(
             "{name}: compacted up to {end}, from {before} to {after} bytes",
             name=self._replica.name,
@@ -132,18 +191,34 @@ class CompactionPass:
             before=self._before,
             after=self._replica.log.size_bytes,
         )
-        return None
+        self._cleaner.move(self._replica)
+
+    def _ended(self) -> None:
+        over, self._over = self._over, None
+        if over is None:
+            return
+        if self._left:
+            with suppress(OSError):  # the next start removes the file too
+                self._compaction.discard(self._left[0].base)
+        over()
 
 
 def _call(what: Callable[[], object]) -> Job[None]:
     what()
-    yield
+    yield from ()
 
 
-def _assess(replica: Replica, now_ms: int, policy: CompactionConfig) -> CompactionGain:
-    if replica.log.compaction.awaits_checkpoint():  # little is written here: its turn by size may never come
-        replica.save_soon(0)
-    return estimate_gain(replica, now_ms, policy)
+def _begin_checkpoint(replica: Replica) -> bool:
+    """Begin a checkpoint if a log's sealed segments lack one: its turn by size may never come. True if it was begun."""
+    return replica.log.compaction.awaits_checkpoint() and replica.save_soon(0)
+
+
+class _Due(NamedTuple):
+    """A log that is due for compaction."""
+
+    replica: Replica
+    gain: CompactionGain
+    policy: CompactionConfig
 
 
 @define(eq=False, repr=False, slots=False)
@@ -163,55 +238,133 @@ class CompactionRounds:
     def __attrs_post_init__(self) -> None:
         self._looked_at = self._clock.seconds()
         self._looking = False
-        self._current: Replica | None = None
+        self._turns = Turns(self._clock)
+        self._queue: dict[TopicPartition, int] = {}
+        """The logs that wait for a pass, in order, and their sizes."""
+        self._passes: dict[int, TopicPartition | None] = {}
+        """The slots that are in use, by their numbers, and the log of each."""
+        self._unfinished: set[TopicPartition] = set()
+        """The due logs whose last pass was given up."""
+        self.due_since: dict[TopicPartition, float] = {}
+        """The logs that are due, oldest first, with the time at which that was found or their last pass ended."""
 
     def tick(self) -> None:
-        """Begin a pass over the log that needs it most, when the last pass is over and it is time for another."""
+        """Search for due logs if it is time, and begin the passes that can begin."""
         now = self._clock.seconds()
-        every = min(self._backoff_s(), self._every_s)
-        busy = self._looking or (self._current is not None and self._cleaner.is_busy(self._current))
-        if now < self._looked_at + every or busy:
-            return
-        self._looked_at = now
-        self._current = None
-        Deferred.fromCoroutine(self._choose()).addErrback(
+        if not self._looking and now >= self._looked_at + min(self._backoff_s(), self._every_s):
+            self._looked_at, self._looking = now, True
+            self._spawn(self._search())
+        self._begin_passes()
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        Deferred.fromCoroutine(work).addErrback(
             lambda failure: self.log.failure("selecting a log for compaction failed", failure)
         )
 
-    async def _choose(self) -> None:
-        doubt_ms = self._clock.doubt_ms()
-        now_ms, due = self._clock.wall_ms() - doubt_ms, list[tuple[bool, float, TopicPartition]]()
-        if now_ms < 0:  # no other node has reported its time yet
-            return
+    async def _search(self) -> None:
+        try:
+            if (now_ms := self._now_ms()) >= 0:  # otherwise no other node has reported its time yet
+                await self._queue_due_logs(now_ms)
+        finally:
+            self._looking = False
+        self._begin_passes()
+
+    async def _queue_due_logs(self, now_ms: int) -> None:
         topics = self._state().topics.topics
         compacted = [name for name, topic in topics.items() if "compact" in topic.configs.get("cleanup.policy", "")]
         partitions = [
             TopicPartition(name, index) for name in compacted for index in range(len(topics[name].partitions))
         ]
-        self._looking = True
-        try:
-            async for tp in Pace(Turns(self._clock)).through(partitions, UNITS):
-                if found := self._gain(tp, now_ms):
-                    due.append((found[1].overdue, found[1].dirty, tp))
-        finally:
-            self._looking = False
-        # Assess the log again, because it may have changed while the others were assessed.
-        if due and (found := self._gain(max(due, key=lambda each: each[:2])[2], now_ms)):
-            self._current, gain, policy = found
-            # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
-            policy = policy._replace(tombstone_ms=policy.tombstone_ms + 2 * doubt_ms)
-            self._cleaner.call_replica(
-                self._current, CompactionPass, self._cleaner, self._current, gain.segments, now_ms, policy
-            )
+        found: dict[TopicPartition, _Due] = {}
+        async for tp in Pace(self._turns).through(dict.fromkeys([*partitions, *self.due_since]), UNITS):
+            if tp in self._queue or tp in self._passes.values():
+                continue
+            await self._checkpoint(tp)
+            if due := self._assess(tp, now_ms):
+                found[tp] = due
+            else:
+                self._forget(tp)
+        for tp in sorted(found, key=lambda tp: (found[tp].gain.overdue, found[tp].gain.dirty), reverse=True):
+            self._enqueue(tp, found[tp])
 
-    def _gain(self, tp: TopicPartition, now_ms: int) -> tuple[Replica, CompactionGain, CompactionConfig] | None:
-        """The replica, estimated benefit and policy for compacting a partition; None if no pass is due on this node."""
+    async def _checkpoint(self, tp: TopicPartition) -> None:
+        """Write the checkpoint that a log needs, and wait for it. Thousands at once would delay others' files."""
+        replica = self._replicas.by_name.get(tp)
+        if replica is not None and not replica.stopped:
+            if self._cleaner.call_replica(replica, _begin_checkpoint, replica):
+                written: Deferred[bool] = Deferred()
+                replica.log.compaction.after_checkpoint(written.callback)
+                await written
+                await self._turns.next()
+
+    def _enqueue(self, tp: TopicPartition, due: _Due) -> None:
+        self._queue[tp] = due.replica.log.size_bytes
+        self.due_since.setdefault(tp, self._clock.seconds())
+
+    def _forget(self, tp: TopicPartition) -> None:
+        self.due_since.pop(tp, None)
+        self._unfinished.discard(tp)
+
+    def _begin_passes(self) -> None:
+        for number in range(len(SLOTS)):
+            if self._queue and number not in self._passes:
+                self._passes[number] = None
+                self._spawn(self._run_passes(number))
+
+    async def _run_passes(self, number: int) -> None:
+        """Run one pass after the other in a slot, while the queue has a log for it."""
+        try:
+            while (tp := self._next_log(SLOTS[number])) is not None:
+                del self._queue[tp]
+                self._passes[number] = tp
+                await self._compact(tp, SLOTS[number].map_bytes)
+        finally:
+            del self._passes[number]
+
+    def _next_log(self, slot: Slot) -> TopicPartition | None:
+        """The first log of the queue that a slot can take now. One whose start is being moved keeps its place."""
+        for tp in (tp for tp, size in self._queue.items() if size <= slot.max_log_bytes):
+            replica = self._replicas.by_name.get(tp)
+            if replica is None or not self._cleaner.is_busy(replica):
+                return tp
+        return None
+
+    async def _compact(self, tp: TopicPartition, map_bytes: int) -> None:
+        """Make a pass over a log if it is still due. If the pass gains nothing, the next search finds the log again."""
+        now_ms, doubt_ms = self._now_ms(), self._clock.doubt_ms()
+        due = self._assess(tp, now_ms)
+        if due is None:
+            self._forget(tp)
+            await self._turns.next()
+            return
+        replica, before = due.replica, due.replica.log.compacted
+        # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
+        policy = due.policy._replace(tombstone_ms=due.policy.tombstone_ms + 2 * doubt_ms)
+        over: Deferred[None] = Deferred()
+        begin = partial(
+            CompactionPass, map_bytes=map_bytes, is_retry=tp in self._unfinished, over=partial(over.callback, None)
+        )
+        self._unfinished.add(tp)
+        if self._cleaner.call_replica(replica, begin, self._cleaner, replica, due.gain.segments, now_ms, policy):
+            await over
+        await self._turns.next()
+        if replica.stopped or replica.log.compacted > before:
+            self._forget(tp)
+            if due := self._assess(tp, self._now_ms()):
+                self._enqueue(tp, due)
+
+    def _assess(self, tp: TopicPartition, now_ms: int) -> _Due | None:
+        """Estimate the benefit of compacting a partition; None if no pass is due on this node."""
         replica, topic = self._replicas.by_name.get(tp), self._state().topics.topics.get(tp.topic)
-        if replica is None or topic is None or self._cleaner.is_busy(replica):
+        if replica is None or replica.stopped or topic is None or now_ms < 0:
             return None
         policy = CompactionConfig.of(topic.configs)
-        found = self._cleaner.call_replica(replica, _assess, replica, now_ms, policy)
-        return (replica, found, policy) if isinstance(found, CompactionGain) and is_due(found, policy) else None
+        gain = self._cleaner.call_replica(replica, estimate_gain, replica, now_ms, policy)
+        return _Due(replica, gain, policy) if isinstance(gain, CompactionGain) and is_due(gain, policy) else None
+
+    def _now_ms(self) -> int:
+        """The earliest time that it can be."""
+        return self._clock.wall_ms() - self._clock.doubt_ms()
 
     def _backoff_s(self) -> float:
         return float(in_force(CLEANER_BACKOFF, self._state().configs_of(self._me))) / 1000

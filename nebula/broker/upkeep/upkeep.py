@@ -55,6 +55,7 @@ class Upkeep:
     def tick(self, current: bool) -> None:
         """`current`: has this node applied all that was decided before its start? Only then it knows what may go."""
         self._scrubber.tick(hurry=not current)
+        self.cleaner.begin_moves()
         if current:
             configs = self._state().cluster_configs
             self._producers.tick(self._replicas.groups.values(), self._clock.seconds(), configs)

@@ -29,7 +29,9 @@ class RoundsTests(SynchronousTestCase):
                 raise CorruptLog(name)
 
             return SimpleNamespace(
-                log=SimpleNamespace(compaction=SimpleNamespace(awaits_checkpoint=lambda: True)), save_soon=save
+                log=SimpleNamespace(compaction=SimpleNamespace(awaits_checkpoint=lambda: True)),
+                save_soon=save,
+                stopped=False,
             )
 
         def call_replica(replica: Any, call: Any, *arguments: Any) -> Any:

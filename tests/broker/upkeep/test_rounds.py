@@ -248,17 +248,6 @@ class CompactionTests(SynchronousTestCase):
             cleaner.work(self.node.replica(), iter(()), self.fail)
         self.assertEqual(len(self.offsets_after_rounds()), 6)
 
-    def test_the_dirtiest_log_is_first(self):
-        """If this failed, a log that gains little would keep the others waiting."""
-        self.offsets_after_rounds()
-        self.node.create("u", cleanup_policy="compact")
-        for name in "tu":
-            self.node.segments(0, topic=name)
-            self.node.replica(name).save()
-        for seconds, compacted in (0.1, [6, 0]), (1, [6, 2]), (1, [8, 2]):
-            self.node.maintain(seconds)
-            self.assertEqual([self.node.replica(name).log.compacted for name in "tu"], compacted)
-
     def test_an_aborted_transaction(self):
         """If this failed, an aborted record would replace a committed one, or be listed for ever."""
         self.node.write(record(7, 0, time_ms=START_MS))

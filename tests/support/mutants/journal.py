@@ -6,9 +6,9 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replicas import Replicas
 from nebula.storage import journal_format, journal_replay
 from nebula.storage.chain import Chain, Unsynced
+from nebula.storage.compaction import Compaction
 from nebula.storage.journal import NodeJournal, Ring
 from nebula.storage.journal_replay import JournalContents
-from nebula.storage.log import Compaction
 from nebula.storage.spread_sync import Piece, Pieces, SpreadSync
 from tests.support.mutants.catchers import Seeds, Test
 from tests.support.mutants.mutation import Mutant

@@ -52,11 +52,11 @@ from nebula.storage import creation, rewriting
 from nebula.storage.ballots import BallotJournal
 from nebula.storage.chain import Chain, LogReader
 from nebula.storage.checkpoint_writer import CheckpointWriter
+from nebula.storage.compaction import Compaction
 from nebula.storage.durability import Durability
 from nebula.storage.ended_transactions import EndedTransactions
-from nebula.storage.log import Compaction, LogStart
+from nebula.storage.log import LogStart
 from nebula.storage.recovery import Recovery
-from nebula.storage.rewriting import CompactionPlan
 from tests.support.mutants.catchers import Model, Seeds, Test
 from tests.support.mutants.coordinators import COORDINATORS
 from tests.support.mutants.damage import DAMAGE
@@ -302,16 +302,22 @@ DISK = (
 )
 DELETION = (
     Mutant("a start believes the checkpoint in the middle of a compaction pass",
-           CompactionPlan.begin, "self.files.disk.replace_file(self.files.layout.cleaning, cleaning.encode())", "pass",
+           Compaction._write_soon, "disk.replace_file(path, cleaning.encode())", "pass",
            (Test("storage.test_deletion_limits.CompactionTests.test_a_power_cut_after_a_replacement"),
-            Seeds("compaction", (3,)))),
+            Seeds("compaction", (16,)))),
+    Mutant("compaction announces other segments before the checkpoint has the replaced ones",
+           Compaction._write_soon, "if self._cleaning.running:", "if False:",
+           (Test("storage.test_compaction.CrashTests"),)),
+    Mutant("a start believes the rows of the segments that compaction was replacing",
+           Recovery._with_present_rows, "if not doubted:", "if True:",
+           (Test("storage.test_compaction.CrashTests"),)),
     Mutant("segments of a deleted log go before its start file",
            creation.remove_logs, "disk.sync_dir(path)", "pass",
            (Test("storage.test_durable_on_return.LogTests.test_an_interrupted_removal"),)),
     Mutant("replaced segments go before the new one's name is durable",
            Compaction.take_over, "return lambda: disk.sync_dir(directory)", "return lambda: None",
            (Test("storage.test_deletion_limits.CompactionTests.test_a_power_cut_after_a_replacement"),
-            Seeds("compaction", (4,)))),
+            Seeds("compaction", (3,)))),
     Mutant("a deletion is forgotten before every replica has it",
            Replica.compacted,
            "min(self.raft.commit.offset, lead.settled if lead is not None else self._driver.settled)",
