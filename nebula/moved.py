@@ -23,6 +23,11 @@ MOVED = {
         "from nebula.client.serialization.instances import *\nfrom nebula.client.serialization.models import *"
     ),
     "client.core.text_forms": "from nebula.client.serialization.text_forms import *",
+    "client.core.dead_letters": (
+        "from nebula.client import Resent, Retry\nfrom nebula.client.core.jobs.policy import RetryRules as Rules"
+    ),
+    "client.core.backlog": ("from nebula.client.core.jobs.backlog import Backlog, FetchedJob as WorkItem"),
+    "client.core.feed": "from nebula.client.core.jobs.source import SourceOptions as FeedOptions",
     "client.core.placement": "from nebula.client import Moving",
     "client.core.quorum": "from nebula.client import Quorum",
     "client.core.quotas": "from nebula.client import Quota",
@@ -39,7 +44,7 @@ CORE_FOLDERS = {
     "administration": "acls admin bulk_requests groups open_transactions",
     "connections": "apis cluster connection network",
     "consuming": "consumer offsets positions start_offsets starts",
-    "jobs": "backlog dead_letters progress resending",
+    "jobs": "progress resending",
     "membership": "commits coordinated_group group",
     "producing": "batches schedules sender transactions",
     "records": "building committed_batches",
@@ -51,7 +56,6 @@ RENAMED = {
         for folder, names in CORE_FOLDERS.items()
         for name in names.split()
     },
-    "client.core.feed": "client.core.jobs.source",
     "client.core.job_retries": "client.core.jobs.queue.retry_topic",
     "client.core.job_scheduler": "client.core.jobs.queue.scheduler",
     "client.core.queue_dead_letters": "client.core.shares.dead_letter_topic",

@@ -11,14 +11,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from nebula.celery.bindings import QueueBinding
 from nebula.celery.messages import PART_HEADER
 from nebula.celery.options import Rank
-from nebula.celery.task_queues import Settlement
 from nebula.celery.topics import end_offset
 from nebula.client import Consume, Message, NebulaClient
-from nebula.client.core.jobs.backlog import WorkItem
+from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
 from nebula.errors.client import CancelledByCaller, ClientClosed, OffsetOutOfRange
 
 MAX_BUFFERED = 500
@@ -44,21 +44,23 @@ class PrivateQueue:
         """The functions to call when records are added."""
         self._offset = end_offset(client, topic)
 
-    def take(self) -> WorkItem | None:
+    def take(self) -> FetchedJob[Any] | None:
         try:
-            return WorkItem(self.records.popleft(), None, None)
+            job = FetchedJob(self.records.popleft(), None, None)
         except IndexError:
             return None
+        job.move(JobState.TAKEN)
+        return job
 
-    def get(self) -> WorkItem | None:
+    def get(self) -> FetchedJob[Any] | None:
         """Like `take`, but None means that the cluster has no record either."""
         if not self.records and end_offset(self.client, self.topic) != self._offset:
             self.client._call(lambda _deadline: self.read(until_end=True), None)
         return self.take()
 
-    def settle(self, item: WorkItem, how: Settlement) -> None:
-        if how in ("requeue", "return"):
-            self.records.appendleft(item.record)
+    def settle(self, job: FetchedJob[Any], outcome: JobOutcome) -> None:
+        if outcome in (JobOutcome.RELEASED, JobOutcome.RETURNED):
+            self.records.appendleft(job.record)
             self._notify()
 
     def _notify(self) -> None:
@@ -124,7 +126,7 @@ class PrivateReader:
     def has_records(self) -> bool:
         return bool(self._queue.records)
 
-    def take(self) -> WorkItem | None:
+    def take(self) -> FetchedJob[Any] | None:
         if self._reading.error is not None and not isinstance(self._reading.error, CancelledByCaller):
             raise self._reading.error
         return self._queue.take()

@@ -6,22 +6,20 @@ import math
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import groupby
-from typing import Literal
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from nebula.celery.options import Rank
 from nebula.celery.topics import known_offsets, live_keys
 from nebula.client import Consume, NebulaClient
-from nebula.client.core.jobs.backlog import WorkItem
-from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
+from nebula.client.core.jobs.job import FINISHED, FetchedJob, JobOutcome
 from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
-from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.jobs.queue.source import QueueSource
+from nebula.client.core.jobs.source import JobSource, SourceOptions
 from nebula.client.host import ClientHost
-from nebula.errors.client import ClientClosed, InvalidGroup
+from nebula.errors.client import InvalidGroup
 from nebula.records.schedules import schedule_topic
 
-Settlement = Literal["accept", "reject", "requeue", "return"]
-"""The end of a delivery. "return" is a requeue that does not count towards the delivery limit."""
 MAX_BUFFERED_S = 1.0
 """Seconds after which fetched tasks that Celery has not taken go back to the queue, for other workers."""
 
@@ -78,7 +76,7 @@ class PrefetchSlots(JobSlots):
         """Whether Celery has left tasks untaken. No more are fetched until it asks again."""
 
     def free(self, fetchers: Sequence[ScheduledFetcher]) -> int:
-        return 0 if self.is_stalled else self.capacity() - sum(each.feed.backlog.ready for each in fetchers)
+        return 0 if self.is_stalled else self.capacity() - sum(each.receiver.ready for each in fetchers)
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
         wanted, sessions = self.free(fetchers), [each for fetcher in fetchers for each in fetcher.readable]
@@ -97,7 +95,7 @@ class PrefetchSlots(JobSlots):
                     jobs = math.ceil(free / sum(not each.fetching for each in with_jobs))
                     self._fetch(session, jobs, 0.0 if session.epoch else FIRST_FETCH_S, last_tries)
                     free -= session.requested
-            if with_jobs or any(each.feed.is_starting and not each.feed.stopping for each in group):
+            if with_jobs or any(each.receiver.is_starting and not each.receiver.is_stopping for each in group):
                 wanted = 0
 
     def _fetch(self, session: JobSession, jobs: int, wait_s: float, last_tries: int) -> None:
@@ -107,10 +105,11 @@ class PrefetchSlots(JobSlots):
 
 class TaskReader:
     """A member of a queue's share group.
-    It uses the feed of the client's workers, with Celery in place of the handlers."""
+    It has the same source of jobs as the client's workers, with Celery in place of the handlers."""
 
     max_age_ms = None
     """Task queues have no limit on the age of their messages."""
+    _source: JobSource
 
     def __init__(self, host: ClientHost, topic: str, slots: PrefetchSlots, rank: Rank) -> None:
         """The reader can be used once the core has run `join`."""
@@ -122,59 +121,50 @@ class TaskReader:
     @property
     def has_records(self) -> bool:
         """Whether `take` has something to do."""
-        return self._slots.is_stalled or bool(self._feed.backlog.ready)
+        return self._slots.is_stalled or bool(self._source.ready)
 
-    def take(self) -> WorkItem | None:
+    def take(self) -> FetchedJob[Any] | None:
         """The next task, if there is one and Celery wants it. :raises ClientError: reading has failed."""
-        if self._feed.error is not None:
-            raise self._feed.error
+        if self._source.error is not None:
+            raise self._source.error
         if self._slots.capacity() <= 0:
             return None
         self._slots.is_stalled = False
-        return self._feed.backlog.take()
+        return self._source.take()
 
-    def start(self, item: WorkItem) -> bool:
-        """Note that a prefetched task starts now. False: it must not, because its lock is gone."""
-        item.started = item.finished or self._feed.may_start(item, self._host.now())
-        return item.started
+    def start(self, job: FetchedJob[Any]) -> bool:
+        """Start a prefetched task. False: it must not start, because its lock is gone and it is not acknowledged."""
+        return job.outcome is FINISHED or self._source.start(job, self._host.now())
 
-    def settle(self, item: WorkItem, how: Settlement) -> None:
+    def settle(self, job: FetchedJob[Any], outcome: JobOutcome) -> None:
         """Acknowledge a task, without waiting for the broker."""
-        item.finished, item.rejected, item.delay = how == "accept", how == "reject", 0.0 if how == "requeue" else None
-        with suppress(ClientClosed):
-            self._host.schedule(self._settle, item)
+        self._source.settle(job, outcome)
+        self._source.flush()
 
     def cancel(self) -> None:
         """Fetch no more, and leave the group when all taken tasks are settled."""
-        with suppress(ClientClosed):
-            self._host.schedule(self._feed.stop)
+        self._source.stop()
 
     # The rest runs in the client's thread.
 
     async def join(self, deadline: float) -> None:
-        core, options = self._host.core, FeedOptions(1, None, 1, stop_timeout=math.inf, slots=self._slots)
-        feed = await core.feed([self._topic], deadline, Consume(group=self._topic, protocol="share"), options)
-        assert isinstance(feed, QueueFeed) and isinstance(feed.consumer, JobConsumer)
-        self._feed, self._slots.ranks[feed.fetcher] = feed, self.rank
-        feed.on_delivery, feed.consumer.logs_backlog = self._fetched, False
-        core.loop.background(feed.ended()).then(lambda _ended: self._slots.wake())
+        core, slots = self._host.core, self._slots
+        options = SourceOptions(1, None, 1, stop_timeout=math.inf, slots=slots, schedule=self._host.schedule)
+        source = await core.job_source([self._topic], deadline, Consume(group=self._topic, protocol="share"), options)
+        assert isinstance(source, QueueSource)
+
+        def return_untaken(jobs: set[FetchedJob[Any]]) -> None:
+            if source.return_untaken(jobs):
+                slots.is_stalled = True
+                slots.wake()
+
+        def fetched(jobs: list[FetchedJob[Any]]) -> None:
+            core.loop.at(core.loop.now + MAX_BUFFERED_S, return_untaken, set(jobs))
+            slots.wake()
+
+        self._source, slots.ranks[source.fetcher] = source, self.rank
+        source.on_delivery, source.consumer.logs_backlog = fetched, False
+        core.loop.background(source.ended()).then(lambda _ended: slots.wake())
 
     async def ended(self, _deadline: float) -> None:
-        await self._feed.ended()
-
-    def _fetched(self, items: list[WorkItem]) -> None:
-        loop = self._host.core.loop
-        loop.at(loop.now + MAX_BUFFERED_S, self._return_untaken, set(items))
-        self._slots.wake()
-
-    def _return_untaken(self, fetched: set[WorkItem]) -> None:
-        backlog = self._feed.backlog
-        if ready := backlog.ready:
-            backlog.drop(fetched.__contains__)
-            if backlog.ready < ready:
-                self._slots.is_stalled = True
-                self._slots.wake()
-
-    def _settle(self, item: WorkItem) -> None:
-        self._feed.backlog.settle(item, item.finished)
-        self._feed.pump_soon()
+        await self._source.ended()

@@ -31,9 +31,9 @@ from nebula.celery.namespace import (
 )
 from nebula.celery.options import log, warn_ignored
 from nebula.celery.private_queues import PrivateQueue, PrivateReader
-from nebula.celery.task_queues import PrefetchSlots, Settlement, TaskReader, purge, queue_length
-from nebula.client.core.jobs.backlog import WorkItem
-from nebula.client.core.jobs.dead_letters import is_outage
+from nebula.celery.task_queues import PrefetchSlots, TaskReader, purge, queue_length
+from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
+from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.jobs.queue.scheduler import PROBE_S
 from nebula.client.core.shares.session import MAX_RECORDS_AT_ONCE
 from nebula.errors.client import ClientClosed, ClientError, ConnectError, InvalidArgument, TimedOut
@@ -48,7 +48,7 @@ MAX_GET_S = 10.0
 GET_POLLS = 20
 """How often it looks for a fetched message between two checks of that length."""
 EVENT_QUEUE_PREFIX = "celeryev."
-Source = TaskReader | PrivateReader | PrivateQueue
+MessageSource = TaskReader | PrivateReader | PrivateQueue
 
 
 @contextmanager
@@ -57,7 +57,7 @@ def reporting_outages() -> Iterator[None]:
     try:
         yield
     except ClientError as error:
-        if is_outage(error) or isinstance(error, ConnectError):
+        if is_transient(error) or isinstance(error, ConnectError):
             raise ConnectionError(str(error)) from error
         raise
 
@@ -88,7 +88,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         """The queue for which `basic_get` waits."""
         self._task_readers: list[TaskReader] = []
         """The group members that `close` waits for, including cancelled ones."""
-        self._unacknowledged: dict[str, tuple[Source, WorkItem]] = {}
+        self._unacknowledged: dict[str, tuple[MessageSource, FetchedJob[Any]]] = {}
         self._interrupted: set[str] = set()
         """The tags of the unacknowledged messages whose tasks Celery has cancelled."""
         self._temporary: dict[str, bool] = {}
@@ -167,7 +167,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     @reporting_outages()
     def queue_purge(self, queue: str, **_options: Any) -> int:
         if private := self._namespace.private_queues.get(queue):
-            return sum(1 for _item in iter(private.get, None))
+            return sum(1 for _job in iter(private.get, None))
         return sum(
             purge(self._namespace.client, each) for each in self._namespace.topics.existing_steps(queue).values()
         )
@@ -231,13 +231,13 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     def basic_get(self, queue: str, no_ack: bool = False, **_options: Any) -> virtual.Message | None:
         private = self._namespace.private_queues.get(queue)
         while True:
-            source, item = (private, private.get()) if private else self._get_task(queue)
-            if source is None or item is None:
+            source, job = (private, private.get()) if private else self._get_task(queue)
+            if source is None or job is None:
                 return None
-            if message := self._receive(source, item, no_ack):
+            if message := self._receive(source, job, no_ack):
                 return message
 
-    def _get_task(self, queue: str) -> tuple[TaskReader, WorkItem] | tuple[None, None]:
+    def _get_task(self, queue: str) -> tuple[TaskReader, FetchedJob[Any]] | tuple[None, None]:
         """Acquire one message of a task queue, unless this channel has all of them already."""
         if queue not in self._getters:
             self._getters[queue] = self._join(queue, PrefetchSlots(lambda: self._getting == queue, int, PROBE_S))
@@ -245,10 +245,10 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         try:
             while time.monotonic() < deadline:
                 for _ in range(GET_POLLS):
-                    if found := next(((each, item) for each in readers if (item := each.take())), None):
+                    if found := next(((each, job) for each in readers if (job := each.take())), None):
                         return found
                     time.sleep(PROBE_S / GET_POLLS)
-                if self._size(queue) <= sum(source in readers for source, _item in self._unacknowledged.values()):
+                if self._size(queue) <= sum(source in readers for source, _job in self._unacknowledged.values()):
                     break
             return None, None
         finally:
@@ -266,25 +266,26 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         turns.
         """
         for consumer in sorted(self._turns.copy(), key=lambda each: each.reader.rank):
-            while item := consumer.reader.take():
-                if message := self._receive(consumer.reader, item, consumer.no_ack):
+            while job := consumer.reader.take():
+                if message := self._receive(consumer.reader, job, consumer.no_ack):
                     with suppress(KeyError):  # the finalizer of a Celery result can cancel its consumer at any time
                         self._turns[consumer] = self._turns.pop(consumer)
                     consumer.callback(message)
                     return True
         return False
 
-    def _receive(self, source: Source, item: WorkItem, no_ack: bool) -> virtual.Message | None:
-        message = messages.decode(item.record, self)
+    def _receive(self, source: MessageSource, job: FetchedJob[Any], no_ack: bool) -> virtual.Message | None:
+        message = messages.decode(job.record, self)
         if message is None:
-            source.settle(item, "reject")
-        elif messages.has_expired(item.record, message, source.max_age_ms):
-            source.settle(item, "accept")
+            source.settle(job, JobOutcome.REJECTED)
+        elif messages.has_expired(job.record, message, source.max_age_ms):
+            source.settle(job, JobOutcome.FINISHED)
             return None
         elif no_ack:
-            source.settle(item, "accept")
+            source.settle(job, JobOutcome.FINISHED)
         else:
-            self._unacknowledged[message.delivery_tag] = source, item
+            job.move(JobState.RUNNING)
+            self._unacknowledged[message.delivery_tag] = source, job
         return message
 
     def defer_start(self, delivery_tag: str, acknowledge: bool) -> Callable[[], bool] | None:
@@ -292,44 +293,45 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
 
         :param acknowledge: whether that function acknowledges the message.
         """
-        source, item = self._unacknowledged.get(delivery_tag, (None, None))
-        if not isinstance(source, TaskReader) or item is None:
+        source, job = self._unacknowledged.get(delivery_tag, (None, None))
+        if not isinstance(source, TaskReader) or job is None:
             return None
-        item.started = False
-        return partial(self._start, delivery_tag, source, item, acknowledge)
+        if job.has_started:
+            job.move(JobState.TAKEN)
+        return partial(self._start, delivery_tag, source, job, acknowledge)
 
-    def _start(self, tag: str, reader: TaskReader, item: WorkItem, acknowledge: bool) -> bool:
-        if not (may_start := reader.start(item)):
+    def _start(self, tag: str, reader: TaskReader, job: FetchedJob[Any], acknowledge: bool) -> bool:
+        if not (may_start := reader.start(job)):
             log.info("a prefetched task is skipped, because its lock was lost. It will be delivered again")
-            self._settle(tag, "return")
+            self._settle(tag, JobOutcome.RETURNED)
         elif acknowledge:
-            self._settle(tag, "accept")
+            self._settle(tag, JobOutcome.FINISHED)
         return may_start
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         tags = list(self._unacknowledged) if multiple and delivery_tag in self._unacknowledged else [delivery_tag]
         for tag in tags[: tags.index(delivery_tag) + 1]:
-            self._settle(tag, "accept")
+            self._settle(tag, JobOutcome.FINISHED)
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
-        self._settle(delivery_tag, "requeue" if requeue else "reject")
+        self._settle(delivery_tag, JobOutcome.RELEASED if requeue else JobOutcome.REJECTED)
 
     def basic_recover(self, requeue: bool = False) -> None:
         for tag in reversed(list(self._unacknowledged)):
-            self._settle(tag, "return")
+            self._settle(tag, JobOutcome.RETURNED)
 
     def interrupt(self, delivery_tag: str) -> None:
         """Note that a message's task will not finish. However Celery settles the message, it returns to its queue."""
         if delivery_tag in self._unacknowledged:
             self._interrupted.add(delivery_tag)
 
-    def _settle(self, tag: str, how: Settlement) -> None:
+    def _settle(self, tag: str, outcome: JobOutcome) -> None:
         if delivery := self._unacknowledged.pop(tag, None):
             if tag in self._interrupted:
                 self._interrupted.remove(tag)
-                how = "return"
-            source, item = delivery
-            source.settle(item, how)
+                outcome = JobOutcome.RETURNED
+            source, job = delivery
+            source.settle(job, outcome)
             if any(consumer.reader.has_records for consumer in list(self._turns)):
                 self._transport.wake()
 

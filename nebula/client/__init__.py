@@ -17,7 +17,8 @@ from nebula.client.core.administration.admin import Config, Moving, PartitionInf
 from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.client.core.client import Consume, Node
-from nebula.client.core.jobs.dead_letters import Resent, Retry
+from nebula.client.core.jobs.policy import Retry
+from nebula.client.core.jobs.resending import Resent
 from nebula.client.core.producing.batches import Published
 from nebula.client.core.producing.schedules import PendingSchedule, TopicSchedules
 from nebula.client.core.records.building import Message

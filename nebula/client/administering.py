@@ -24,8 +24,7 @@ from nebula.client.core.administration.admin import (
 )
 from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction, abort_transaction, open_transactions
-from nebula.client.core.jobs.dead_letters import Resent
-from nebula.client.core.jobs.resending import Resend
+from nebula.client.core.jobs.resending import Resend, Resent
 from nebula.client.core.producing.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.model import TopicPartition

@@ -19,7 +19,8 @@ from nebula.client.base_records import BaseRecords, end_normally
 from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.consuming.consumer import Consumer
-from nebula.client.core.jobs.dead_letters import PAUSE_S
+from nebula.client.core.jobs.dead_letters import LetterRoute
+from nebula.client.core.jobs.policy import PAUSE_S, RetryRules
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.batches import Published
 from nebula.client.core.producing.schedules import (
@@ -34,9 +35,10 @@ from nebula.client.core.producing.transactions import ABORT_S
 from nebula.client.core.records.building import Message, RecordValue
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
-from nebula.client.options import reading, required, rules
+from nebula.client.options import error_types, reading, required
 from nebula.client.workers.letter_hook import PASSING, take_letter
-from nebula.client.workers.pool import WorkerMethods
+from nebula.client.workers.letters import end_failed_block
+from nebula.client.workers.methods import WorkerMethods
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -354,16 +356,18 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
             A record from `poll` has only one, and a warning says so.
         :param pause: seconds before the second attempt; doubled before each further one.
         """
-        given = rules(topic, errors, tries, pause)
+        rules, route = RetryRules(error_types(errors), tries, pause), LetterRoute(topic)
 
         async def end(error: BaseException | None) -> bool:
             if self._tracer is not None and isinstance(error, Exception):
                 self._tracer.handler_failed(error)
-            verdict = given.verdict(self._core, record, error) if isinstance(error, Exception) else None
+            verdict = (
+                end_failed_block(self._core, rules, route, record, error) if isinstance(error, Exception) else None
+            )
             if isinstance(verdict, float):
                 await self._host.sleep(verdict)
             elif verdict is not None and isinstance(error, Exception):
-                self._host.log_failure(given.notice(record, error, None), error)
+                self._host.log_failure(route.notice(record, error, None), error)
                 await self._publish_letter(verdict, record.topic)
             return verdict is not None
 

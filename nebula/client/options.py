@@ -11,7 +11,6 @@ from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.client import Consume, GroupProtocol
 from nebula.client.core.connections.network import Address, Brokers, addresses_of
 from nebula.client.core.consuming.starts import Where
-from nebula.client.core.jobs.dead_letters import Rules
 from nebula.client.core.membership.group import RebalanceListener
 from nebula.client.core.settings import (
     Acks,
@@ -94,11 +93,12 @@ def reading(
     return given
 
 
-def rules(topic: str | None, errors: Any, tries: int | None, pause: float) -> Rules:
+def error_types(errors: Any) -> tuple[type[Exception], ...]:
+    """The argument `errors` as a tuple."""
     kinds = errors if isinstance(errors, tuple) else (errors,)
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
         raise invalid_argument("errors", errors, "an exception type, or a tuple of exception types")
-    return Rules(topic, kinds, tries, pause)
+    return kinds
 
 
 # The keyword arguments of clients and of `consume`,

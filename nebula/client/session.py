@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import atexit
 import logging
+import math
 import os
 import signal
 import socket
@@ -325,15 +326,15 @@ def finish_when_stopped() -> None:
 def _stop_workers(number: int) -> bool:
     """Stop the workers, unless an earlier signal has. Returns whether there are any."""
     global _signalled_process
-    feeds = [(session, feed) for session in list(_open) for feed in session.core.feeds]
-    if not feeds or _signalled_process == os.getpid():
+    sources = [(session, source) for session in list(_open) for source in session.core.sources]
+    if not sources or _signalled_process == os.getpid():
         return False
     _signalled_process = os.getpid()
-    for session, feed in feeds:
-        session.thread.submit(feed.stop)
+    for session, source in sources:
+        session.thread.submit(source.stop_by, math.inf)
 
     def signal_again() -> None:
-        while not all(feed.over for _session, feed in feeds):
+        while not all(source.is_over for _session, source in sources):
             time.sleep(WORKER_POLL_S)
         time.sleep(STOPPED_S)
         os.kill(os.getpid(), number)

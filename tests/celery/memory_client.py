@@ -12,8 +12,10 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.celery import bindings, messages, namespace, options, revocation, topics, transport
 from nebula.client import Message
-from nebula.client.core.jobs.backlog import Backlog, WorkItem
-from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
+from nebula.client.core.jobs.backlog import Backlog
+from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
+from nebula.client.core.jobs.queue.fetcher import JobConsumer
+from nebula.client.core.jobs.queue.source import QueueSource
 from nebula.errors.client import InvalidGroup, OffsetOutOfRange
 from nebula.records.schedules import schedule_topic
 from nebula.testing.storm.awaited import finished
@@ -36,29 +38,33 @@ class BackgroundTask:
         self.then, self.cancel = running.addCallback, running.cancel
 
 
-class MemoryFeed(QueueFeed):
+class MemoryFeed(QueueSource):
     """A member of a share group. It acquires all records at once, and gets none again."""
 
     def __init__(self):
         self.backlog, self.consumer, self.fetcher = Backlog(Lock()), object.__new__(JobConsumer), self
         self.error, self.has_locks, self.is_stopped, self.has_left = None, True, False, False
         self.on_delivery = lambda _items: None
+        self.take = self.backlog.take
         self.acknowledgements, self.end = [], Deferred()
 
     def acquire(self, record):
-        items = [WorkItem(record, None, None)]
+        items = [FetchedJob(record, None, None)]
         self.backlog.add(items)
         self.on_delivery(items)
 
-    def may_start(self, _item, _now):
+    def start(self, job, _now):
+        if self.has_locks:
+            job.state = JobState.RUNNING
         return self.has_locks
 
     def pump_soon(self):
+        words = {JobOutcome.FINISHED: "accept", JobOutcome.REJECTED: "reject", JobOutcome.RELEASED: "requeue"}
         while self.backlog.settled:
-            item = self.backlog.settled.popleft()
-            released = {None: "return", 0: "requeue"}[item.delay]
-            how = "accept" if item.finished else "reject" if item.rejected else released
-            self.acknowledgements.append((item.record.offset, how))
+            job = self.backlog.settled.popleft()
+            self.acknowledgements.append((job.record.offset, words.get(job.outcome, "return")))
+
+    flush = pump_soon
 
     def stop(self):
         self.is_stopped = True
@@ -113,7 +119,7 @@ class MemoryClient:
             settings=SimpleNamespace(timeout=30),
             deadline=lambda _timeout: 30,
             consumer=lambda names, _deadline, how: succeed(MemoryConsumer(self, names[0], how.start)),
-            feed=self._feed,
+            job_source=self._feed,
         )
         self._host = SimpleNamespace(core=self._core, now=time.time, schedule=lambda act, *arguments: act(*arguments))
         self._host.live = self._host

@@ -235,8 +235,8 @@ class PoolTests(WorkerCase):
 
     def test_a_prefetched_task_counts_as_started_only_at_its_start(self):
         """If this failed, a task that never ran would be marked as redelivered."""
-        start, [item] = self.receive("prefork", True), self.feed.backlog.running()
-        self.assertEqual((item.started, start("started"), item.started), (False, "started", True))
+        start, [item] = self.receive("prefork", True), self.feed.backlog.taken()
+        self.assertEqual((item.has_started, start("started"), item.has_started), (False, "started", True))
 
     def test_a_task_without_its_lock_does_not_start(self):
         """If this failed, two workers would run one task, or none would run one that is already acknowledged."""

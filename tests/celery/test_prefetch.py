@@ -17,7 +17,7 @@ class QueueFetcher:
 
     def __init__(self, rank=0, ready=0, is_starting=False, stopping=False, is_idle=True, **session):
         self.rank, self.is_idle, self.jobs, self.wait_s = rank, is_idle, None, None
-        self.feed = SimpleNamespace(backlog=SimpleNamespace(ready=ready), is_starting=is_starting, stopping=stopping)
+        self.receiver = SimpleNamespace(ready=ready, is_starting=is_starting, is_stopping=stopping)
         self.session = JobSession(self, 1)
         self.readable = [] if is_starting else [self.session]
         for name, value in {"had_jobs": True, "epoch": 1, **session}.items():

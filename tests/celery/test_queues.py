@@ -4,6 +4,7 @@ from kombu.exceptions import ChannelError
 
 from nebula.celery import messages, private_queues
 from nebula.celery.topics import escaped
+from nebula.client.core.jobs.job import JobOutcome
 from nebula.errors.client import InvalidArgument, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.celery.memory_client import TransportCase, failing
@@ -232,7 +233,7 @@ class PrivateQueueTests(TransportCase):
         wakes, queue = [], self.connection.transport.namespace.private_queues["p"]
         reader = private_queues.PrivateReader(queue, lambda: wakes.append(1))
         self.send_all("a")
-        reader.settle(reader.take(), "requeue")
+        reader.settle(reader.take(), JobOutcome.RELEASED)
         self.client.waiting.pop().errback(NotAuthorised())
         self.assertEqual(len(wakes), 3)
         self.assertRaises(NotAuthorised, reader.take)

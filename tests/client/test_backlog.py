@@ -6,7 +6,8 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message
-from nebula.client.core.jobs.backlog import Backlog, WorkItem
+from nebula.client.core.jobs.backlog import Backlog
+from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
 from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, HandledOffsets, metadata_of, unfinished_of
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.records.committed_retries import CommittedRetry, count_retries, decode_retries, encode_retries
@@ -17,8 +18,12 @@ TIER = "quick"
 class BacklogTests(SynchronousTestCase):
     def add(self, *keys):
         self.backlog = Backlog(nullcontext())
-        self.backlog.add(items := [WorkItem(None, None, key) for key in keys])
+        self.backlog.add(items := [FetchedJob(None, None, key) for key in keys])
         return items
+
+    def pause(self, job):
+        job.move(JobState.RESCHEDULING)
+        self.backlog.pause(job)
 
     def take_all(self):
         return list(iter(self.backlog.take, None))
@@ -27,12 +32,12 @@ class BacklogTests(SynchronousTestCase):
         """If this failed, a record would overtake one that waits for its retry."""
         first, second, third, *others = self.add("a", "a", "a", "b", None, None)
         self.assertEqual(self.take_all(), [first, *others])
-        self.backlog.pause(first)
-        self.assertEqual((self.take_all(), set(self.backlog.running())), ([], set(others)))
+        self.pause(first)
+        self.assertEqual((self.take_all(), set(self.backlog.taken())), ([], set(others)))
         self.backlog.resume(first)
         for item in (first, second, third):
             self.assertEqual(self.take_all(), [item])
-            self.backlog.settle(item)
+            self.backlog.settle(item, JobOutcome.FINISHED)
 
     def test_idle_handlers(self):
         """If this failed, a handler would sleep beside a ready record or after a stop, or be woken for nothing."""
@@ -41,7 +46,7 @@ class BacklogTests(SynchronousTestCase):
         for number in range(4):
             self.assertTrue(self.backlog.add_idle_handler(lambda number=number: woken.append(number)))
         self.backlog.wake_handlers(2)
-        self.backlog.add([WorkItem(None, None, None)])
+        self.backlog.add([FetchedJob(None, None, None)])
         self.assertFalse(self.backlog.add_idle_handler(self.fail))
         self.backlog.wake_handlers(2)
         self.assertEqual(woken, [3])
@@ -52,20 +57,30 @@ class BacklogTests(SynchronousTestCase):
         """If this failed, a revoked record would be committed, or run beside the next member's."""
         *dropped, kept = running, paused, _ready, _blocked, _kept = self.add("a", "b", "c", "a", "a")
         self.assertEqual([self.backlog.take(), self.backlog.take()], [running, paused])
-        self.backlog.pause(paused)
+        self.pause(paused)
         self.backlog.drop(dropped.__contains__)
         self.backlog.resume(paused)
         self.assertEqual(self.take_all(), [])
-        self.backlog.pause(running)
+        self.pause(running)
         self.backlog.resume(running)
         self.assertCountEqual(self.backlog.settled, dropped)
-        self.assertEqual((self.take_all(), {each.finished for each in dropped}), ([kept], {False}))
+        self.assertEqual(self.take_all(), [kept])
+        self.assertEqual([each.outcome.name for each in dropped], ["INTERRUPTED"] * 2 + ["RETURNED"] * 2)
+
+    def test_a_job_is_settled_once_and_only_by_its_holder(self):
+        """If this failed, a bug could commit a job that has not run, or acknowledge one twice."""
+        taken, waiting = self.add(None, None)
+        self.backlog.settle(self.backlog.take(), JobOutcome.FINISHED)
+        for job in (taken, waiting):
+            self.assertRaises(AssertionError, self.backlog.settle, job, JobOutcome.FINISHED)
+            self.assertRaises(AssertionError, job.move, JobState.RESCHEDULING)
+        self.assertEqual(list(self.backlog.settled), [taken])
 
     def test_closed_backlog_hands_out_nothing(self):
         """If this failed, a record would start during a stop."""
         items = self.add(None)
         self.backlog.close()
-        self.backlog.add([WorkItem(None, None, None)])
+        self.backlog.add([FetchedJob(None, None, None)])
         self.assertEqual((self.backlog.ready, self.take_all(), list(self.backlog.settled)), (0, [], items))
 
 

@@ -12,8 +12,8 @@ from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.client import Resent, Retry
 from nebula.client.aio import Client
-from nebula.client.core.jobs.dead_letters import Resent, Retry
 from nebula.errors.client import ClientError, ConnectionRefused, InvalidArgument, RecordTooLarge
 from nebula.model import TopicPartition
 from nebula.testing import Broker

@@ -10,7 +10,7 @@ from nebula.client.checked_calls import at_once
 from nebula.client.core.client import Consume
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.network import Address
-from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.iothread import GaveUp
 from nebula.errors import DeliveryUnknown, MadeBeforeFork, NotAuthorised, TransactionMisuse
 from nebula.wire import errors
@@ -72,8 +72,8 @@ class ExitTests(SynchronousTestCase):
         """If this failed, leaving a client's block would interrupt handlers that `stop_timeout` gives more time."""
         self.start()
         Coordinator(self.world)
-        options, waits = FeedOptions(1, None, 1, stop_timeout=120), []
-        self.world.result(self.core.loop.spawn(self.core.feed(["stars"], 60, Consume(group="g"), options)))
+        options, waits = SourceOptions(1, None, 1, stop_timeout=120), []
+        self.world.result(self.core.loop.spawn(self.core.job_source(["stars"], 60, Consume(group="g"), options)))
         begin = self.session.begin_to_close
         self.patch(self.session, "begin_to_close", lambda seconds: waits.append(seconds) or begin(seconds))
         self.session.close(None)
@@ -112,7 +112,7 @@ class ExitTests(SynchronousTestCase):
         """If this failed, SIGTERM would interrupt handlers, or the program would never end."""
         self.start()
         Coordinator(self.world)
-        feed = self.world.call(self.core.feed(["stars"], 200, Consume(group="g"), FeedOptions(1, None, 1, 1)))
+        source = self.world.call(self.core.job_source(["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1)))
         threads = []
 
         def thread(target, **_options):
@@ -121,7 +121,7 @@ class ExitTests(SynchronousTestCase):
         self.patch(session, "threading", SimpleNamespace(Thread=thread))
         self.patch(session, "STOPPED_S", 0)
         session._stopped(signal.SIGTERM, None)
-        self.assertEqual((feed.over, self.core.cluster.closed, self.ends), (True, False, []))
+        self.assertEqual((source.is_over, self.core.cluster.closed, self.ends), (True, False, []))
         threads[0]()
         self.assertEqual(self.ends, [signal.SIGTERM])
 
@@ -162,7 +162,7 @@ class ExitTests(SynchronousTestCase):
         """If this failed, a process whose handler hangs would ignore every SIGTERM."""
         self.start()
         Coordinator(self.world)
-        self.world.call(self.core.feed(["stars"], 200, Consume(group="g"), FeedOptions(1, None, 1, 1)))
+        self.world.call(self.core.job_source(["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1)))
         self.patch(session, "_signalled_process", session.os.getpid())
         session._stopped(signal.SIGTERM, None)
         self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])

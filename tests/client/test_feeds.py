@@ -9,8 +9,9 @@ from collections import Counter
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
+from nebula.client.core.jobs.job import JobOutcome
 from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
-from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import OffsetOutOfRange
 from nebula.records.record import build_batch
@@ -41,34 +42,34 @@ class Simulated(SynchronousTestCase):
 
     def worker(self, seconds, concurrency=4, order="key", buffer=10_000, idle=None, **given):
         core = self.world.core
-        options = FeedOptions(concurrency, order, buffer, 5.0, idle)
-        feed = self.world.call(core.feed(["stars"], core.deadline(None), Consume(group="g", **given), options))
+        options = SourceOptions(concurrency, order, buffer, 5.0, idle)
+        source = self.world.call(core.job_source(["stars"], core.deadline(None), Consume(group="g", **given), options))
 
         async def work():
-            while not feed.backlog.is_closed:
-                if (item := feed.backlog.take()) is None:
+            while not source.backlog.is_closed:
+                if (item := source.take()) is None:
                     woken = core.loop.promise()
-                    feed.backlog.add_idle_handler(lambda woken=woken: woken.resolve(None))
-                    feed.pump_soon()
+                    source.backlog.add_idle_handler(lambda woken=woken: woken.resolve(None))
+                    source.pump_soon()
                     await woken
                     continue
-                feed.backlog.wake_handlers(1)
+                source.backlog.wake_handlers(1)
                 self.started.append(item.record)
                 if pause := seconds(item.record):
                     await core.loop.sleep(pause)
                 self.finished.append(item.record)
-                feed.backlog.settle(item)
+                source.settle(item, JobOutcome.FINISHED)
 
         for _ in range(concurrency):
             core.loop.background(work())
-        return feed
+        return source
 
-    def stop(self, feed):
-        feed.stop()
-        self.world.call(feed.ended())
+    def stop(self, source):
+        source.stop()
+        self.world.call(source.ended())
 
 
-class GroupFeedTests(Simulated):
+class GroupSourceTests(Simulated):
     """Consumer groups."""
 
     @in_tier("gate")
@@ -82,12 +83,12 @@ class GroupFeedTests(Simulated):
             def seconds(record, dice=dice):
                 return dice.random() * (2.0 if record.key == b"0" else 0.3)
 
-            feeds = [self.worker(seconds, **given)]
+            sources = [self.worker(seconds, **given)]
             for _ in range(4):
                 self.world.run(2.0)
-                feeds.append(self.worker(seconds, **given))
+                sources.append(self.worker(seconds, **given))
                 self.world.run(3.0)
-                self.stop(feeds.pop(0))
+                self.stop(sources.pop(0))
             self.assertTrue(100 < len(self.finished) < 600, len(self.finished))
             self.world.run(60.0)
             for records in (self.started, self.finished):
@@ -129,7 +130,7 @@ class GroupFeedTests(Simulated):
     def test_the_last_commit_is_retried(self):
         """If this failed, a coordinator's failover during a deployment would have finished records repeated."""
         self.begin(Coordinator, 1, [b"k"] * 50)
-        feed = self.worker(lambda _record: 0.3)
+        source = self.worker(lambda _record: 0.3)
         self.world.run(8.0)
         until, serve = self.world.loop.now + 4.0, self.world.on_request
 
@@ -141,20 +142,20 @@ class GroupFeedTests(Simulated):
             return True
 
         self.world.on_request = refuse
-        self.stop(feed)
+        self.stop(source)
         self.assertEqual(self.server.offsets, {("g", "stars", 0): len(self.finished)})
 
     def test_a_topic_that_is_created_again(self):
         """If this failed, a worker would commit an offset of the deleted topic,
         and the next one would skip new records."""
         self.begin(Coordinator, 1, [b"slow"] + [None] * 9)
-        feed = self.worker(lambda record: 6.0 if record.key else 0)
+        source = self.worker(lambda record: 6.0 if record.key else 0)
         self.world.run(5.0)
         self.assertEqual(len(self.finished), 9)
         self.world.logs["stars", 0] = Log(1)
         self.server.offsets.clear()
-        self.world.call(feed.ended())
-        self.assertEqual((type(feed.error), len(self.finished), self.server.offsets), (OffsetOutOfRange, 10, {}))
+        self.world.call(source.ended())
+        self.assertEqual((type(source.error), len(self.finished), self.server.offsets), (OffsetOutOfRange, 10, {}))
 
     def test_the_idle_timeout(self):
         """If this failed, a worker with a short timeout would end before it has begun,
@@ -177,7 +178,7 @@ class GroupFeedTests(Simulated):
             self.assertEqual(unfinished_of(CommittedOffset(4, text)), (set(), -1))
 
 
-class QueueFeedTests(Simulated):
+class QueueSourceTests(Simulated):
     """A queue with three leaders."""
 
     def queue(self, seconds, concurrency):
@@ -228,9 +229,9 @@ class QueueFeedTests(Simulated):
         or use up a delivery of jobs that it did not start."""
         for moment in (0.004, 0.012, 0.016, 0.02, 1.3):
             self.begin(SharingLeaders, 3, [None] * 5)
-            feed = self.queue(lambda _job: 1.0, 4)
+            source = self.queue(lambda _job: 1.0, 4)
             self.world.run(moment)
-            self.stop(feed)
+            self.stop(source)
             self.queue(lambda _job: 0.1, 4)
             self.world.run(5.0)
             self.assertEqual(([each.deliveries for each in self.finished], self.unsettled()), ([1] * 15, 0))

@@ -4,8 +4,9 @@ from threading import Event
 
 from nebula.client import Consume, Retry
 from nebula.client.core.connections import apis
+from nebula.client.core.jobs.job import JobOutcome
 from nebula.client.core.jobs.queue.scheduler import JobSlots
-from nebula.client.core.jobs.source import FeedOptions
+from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.shares.session import ACCEPT, ALONE, REJECT, RELEASE, RENEW
 from nebula.errors import ConnectionRefused, CorruptRecords, NotAuthorised
 from nebula.wire import errors
@@ -102,26 +103,26 @@ class HandlerOutcomeTests(QueueCase):
         self.assertEqual((self.acknowledged(1.5), self.handler.started), ([], [0]))
 
 
-class FeedCase(QueueCase):
+class SourceCase(QueueCase):
     def acquire(self, *offsets, slots=None, concurrency=None):
-        """Start a feed without handlers, and take these jobs from it."""
-        options = FeedOptions(concurrency or len(offsets), None, 100, 1.0, slots=slots)
+        """Start a source without handlers, and take these jobs from it."""
+        options = SourceOptions(concurrency or len(offsets), None, 100, 1.0, slots=slots)
         given = Consume(group="g", protocol="share")
-        self.feed = self.world.call(self.core.feed(["stars"], self.core.deadline(None), given, options))
+        self.source = self.world.call(self.core.job_source(["stars"], self.core.deadline(None), given, options))
         self.offer(*offsets)
-        return list(iter(self.feed.backlog.take, None))
+        return list(iter(self.source.take, None))
 
     def may_start(self, item):
-        return self.feed.may_start(item, self.world.loop.now)
+        return self.source.start(item, self.world.loop.now)
 
 
-class ConfirmationTests(FeedCase):
+class ConfirmationTests(SourceCase):
     def test_adjacent_jobs_keep_their_own_outcomes(self):
         """If this failed, a job would get the acknowledgement of its neighbour."""
-        finished, rejected, delayed, unstarted = items = self.acquire(0, 1, 2, 3)
-        rejected.rejected, delayed.delay, unstarted.started = True, 2.0, False
-        for item in items:
-            self.feed.backlog.settle(item, item is finished)
+        jobs, outcomes = self.acquire(0, 1, 2, 3), ("FINISHED", "REJECTED", "RELEASED", "RETURNED")
+        jobs[2].delay = 2.0
+        for job, outcome in zip(jobs, outcomes, strict=True):
+            self.source.settle(job, JobOutcome[outcome])
         expected = [(0, ACCEPT, {}), (1, REJECT, {}), (2, RELEASE, {"delay_ms": 2000}), (3, RELEASE, UNSTARTED)]
         self.assertEqual(self.acknowledged(), expected)
 
@@ -141,7 +142,7 @@ class ConfirmationTests(FeedCase):
             self.assertEqual(self.warnings("may run again"), 0)
 
     def finish(self, item):
-        self.feed.backlog.settle(item)
+        self.source.settle(item, JobOutcome.FINISHED)
 
     def test_lost_session_accepts_only_finished_jobs(self):
         """If this failed, a failed job would be accepted after a reconnection, or a finished one would not."""
@@ -149,7 +150,7 @@ class ConfirmationTests(FeedCase):
         self.leaders.link.end()
         self.respond(apis.SHARE_ACKNOWLEDGE, {"error_code": errors.SHARE_SESSION_NOT_FOUND})
         self.finish(finished)
-        self.feed.backlog.settle(failed, finished=False)
+        self.source.settle(failed, JobOutcome.RETURNED)
         self.assertEqual(self.acknowledged(2), [(0, ACCEPT, LATE)])
 
     def test_leader_without_late_acceptance(self):
@@ -165,8 +166,8 @@ class ConfirmationTests(FeedCase):
             self.begin(request_timeout=1.0)
             self.leaders.refusals = [errors.REQUEST_TIMED_OUT] * refusals
             self.finish(*self.acquire(0))
-            self.feed.stop()
-            self.world.call(self.feed.ended(), 2)
+            self.source.stop()
+            self.world.call(self.source.ended(), 2)
             self.assertEqual(self.warnings("may run again"), warnings)
             self.assertIn(len(self.acknowledged()), range(3, 13))
 
@@ -176,7 +177,7 @@ class ConfirmationTests(FeedCase):
         self.leaders.refusals = [errors.INVALID_RECORD_STATE]
         self.finish(item)
         self.offer(0, deliveries=2)
-        self.assertEqual((self.acknowledged(), self.feed.backlog.take()), ([(0, ACCEPT, {})] * 2, None))
+        self.assertEqual((self.acknowledged(), self.source.take()), ([(0, ACCEPT, {})] * 2, None))
 
     def test_offset_without_a_record_is_accepted(self):
         """If this failed, a compacted job would block its partition."""
@@ -187,14 +188,14 @@ class ConfirmationTests(FeedCase):
         """If this failed, corrupt jobs would be dropped as if compaction had removed them."""
         self.world.logs["stars", 0].batches[0][-1] ^= 1
         self.assertEqual((self.acquire(0, 1), self.acknowledged()), ([], []))
-        self.assertIsInstance(self.feed.error, CorruptRecords)
+        self.assertIsInstance(self.source.error, CorruptRecords)
 
     def test_jobs_that_arrive_during_a_stop_are_released(self):
         """If this failed, they would wait for their locks to expire, and lose an attempt."""
         self.acquire(concurrency=1)
         self.leaders.offered = [(0, 1)]
         self.run_until(lambda: not self.leaders.offered)
-        self.feed.stop()
+        self.source.stop()
         self.assertEqual(self.acknowledged(), [(0, RELEASE, UNSTARTED)])
 
     def test_whole_range_is_accepted_and_confirmed(self):
@@ -208,11 +209,11 @@ class ConfirmationTests(FeedCase):
         """If this failed, a job would get the delay of its neighbor."""
         for item in self.acquire(0, 1):
             item.delay = item.record.offset + 1
-            self.feed.backlog.settle(item, finished=False)
+            self.source.settle(item, JobOutcome.RELEASED)
         self.assertEqual(self.acknowledged(), [(0, RELEASE, {"delay_ms": 1000}), (1, RELEASE, {"delay_ms": 2000})])
 
 
-class LockTests(FeedCase):
+class LockTests(SourceCase):
     def test_lock_lasts_only_if_its_renewal_succeeds(self):
         """If this failed, a job would start after the leader has given it to another worker."""
         for refusals, renewals in ((0, 4), (9, 2)):
@@ -220,7 +221,7 @@ class LockTests(FeedCase):
             self.leaders.refusals = [errors.INVALID_RECORD_STATE] * refusals
             (item,) = self.acquire(0)
             self.assertTrue(self.may_start(item))
-            self.assertFalse(self.feed.may_start(item, self.world.loop.now + LOCK_S))
+            self.assertFalse(self.source.start(item, self.world.loop.now + LOCK_S))
             self.assertEqual(self.acknowledged(LOCK_S + 2.5), [(0, RENEW, {})] * renewals)
             self.assertEqual(self.may_start(item), not refusals)
 
@@ -230,7 +231,7 @@ class LockTests(FeedCase):
             self.begin()
             first, second = self.acquire(0, 1)
             self.leaders.refusals = [code]
-            self.feed.backlog.settle(first)
+            self.source.settle(first, JobOutcome.FINISHED)
             self.world.run(0.5)
             self.assertFalse(self.may_start(second), code)
 
@@ -257,9 +258,9 @@ class LockTests(FeedCase):
         self.respond(apis.SHARE_HEARTBEAT, {"error_code": errors.UNKNOWN_MEMBER_ID, "assignment": None})
         self.world.run(1)
         self.offer(0)
-        new = self.feed.backlog.take()
+        new = self.source.take()
         self.assertEqual((self.may_start(old), self.may_start(new)), (False, True))
-        self.feed.backlog.settle(old)
+        self.source.settle(old, JobOutcome.FINISHED)
         self.assertEqual(self.acknowledged(), [])
 
     def test_jobs_that_arrive_after_the_member_was_removed(self):
@@ -274,13 +275,13 @@ class LockTests(FeedCase):
         self.offer(0)
         serve(*held[0])
         self.world.run(0.1)
-        self.assertEqual((self.leaders.offered, self.feed.backlog.take()), ([], None))
+        self.assertEqual((self.leaders.offered, self.source.take()), ([], None))
 
     def test_job_that_is_delivered_again_while_it_is_here(self):
         """If this failed, a job would be in the worker twice, or start although another worker may have run it."""
         (item,) = self.acquire(0, concurrency=2)
         self.offer(0, deliveries=2)
-        self.assertEqual((self.feed.backlog.take(), self.may_start(item)), (None, False))
+        self.assertEqual((self.source.take(), self.may_start(item)), (None, False))
 
     def test_response_that_is_read_after_a_stall(self):
         """If this failed, a process that was suspended would start jobs whose locks have expired."""
@@ -288,7 +289,7 @@ class LockTests(FeedCase):
         self.leaders.offered = [(0, 1)]
         self.run_until(lambda: not self.leaders.offered)
         self.world.loop.run(self.world.loop.now + LOCK_S + 1)
-        self.assertFalse(self.may_start(self.feed.backlog.take()))
+        self.assertFalse(self.may_start(self.source.take()))
 
     def test_removed_member_keeps_its_jobs_only_if_it_may_block(self):
         """If this failed, a blocked worker would forget locks that it still has."""
@@ -318,10 +319,10 @@ class LockTests(FeedCase):
         self.leaders.fields["last_try"] = True
         self.respond(apis.SHARE_FETCH, {"last_try": True})
         self.offer(0, 1)
-        (item,) = iter(self.feed.backlog.take, None)
+        (item,) = iter(self.source.take, None)
         self.assertEqual(self.sent(apis.SHARE_FETCH)[-1]["last_tries"], ALONE)
-        self.feed.backlog.settle(item)
-        self.assertEqual((self.acknowledged(), self.feed.backlog.take().record.offset), ([(0, ACCEPT, {})], 1))
+        self.source.settle(item, JobOutcome.FINISHED)
+        self.assertEqual((self.acknowledged(), self.source.take().record.offset), ([(0, ACCEPT, {})], 1))
 
 
 class SeveralLeaderTests(ScriptedCase):
@@ -332,26 +333,26 @@ class SeveralLeaderTests(ScriptedCase):
         self.leaders = SharingLeaders(self.world)
         for number in range(4):
             self.append(b"job", partition=number)
-        given, options = Consume(group="g", protocol="share"), FeedOptions(4, None, 100, 1.0)
-        self.feed = self.world.call(self.core.feed(["stars"], self.core.deadline(None), given, options))
-        self.run_until(lambda: self.feed.backlog.ready == 4)
-        self.items = sorted(iter(self.feed.backlog.take, None), key=lambda item: item.record.partition)
+        given, options = Consume(group="g", protocol="share"), SourceOptions(4, None, 100, 1.0)
+        self.source = self.world.call(self.core.job_source(["stars"], self.core.deadline(None), given, options))
+        self.run_until(lambda: self.source.backlog.ready == 4)
+        self.items = sorted(iter(self.source.take, None), key=lambda item: item.record.partition)
 
     def test_outcomes_stay_with_their_partitions(self):
         """If this failed, a job would be accepted because another one with the same offset has finished."""
         for item, finished in zip(self.items, (True, False, False, True), strict=True):
-            self.feed.backlog.settle(item, finished)
-        self.feed.stop()
-        self.world.call(self.feed.ended())
+            self.source.settle(item, JobOutcome.FINISHED if finished else JobOutcome.RETURNED)
+        self.source.stop()
+        self.world.call(self.source.ended())
         found = [(share.start, share.acquired_count) for share in self.leaders.shares.values()]
         self.assertEqual((found, self.warnings("may run again")), ([(1, 0), (0, 0), (0, 0), (1, 0)], 0))
 
     def test_lost_session_spares_the_other_leader(self):
         """If this failed, jobs would start without their locks, or locked jobs would be skipped."""
         self.respond(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
-        self.feed.backlog.settle(self.items[0], finished=False)
+        self.source.settle(self.items[0], JobOutcome.RETURNED)
         self.world.run(0.3)
-        found = [self.feed.may_start(item, self.world.loop.now) for item in self.items[1:]]
+        found = [self.source.start(item, self.world.loop.now) for item in self.items[1:]]
         self.assertEqual(found, [True, False, True])
 
     def test_renewal_that_one_partition_refuses(self):
@@ -366,4 +367,4 @@ class SeveralLeaderTests(ScriptedCase):
         expiry = self.world.loop.now + LOCK_S + 0.1
         self.run_until(lambda: self.sent(apis.SHARE_ACKNOWLEDGE))
         self.world.run(0.2)
-        self.assertFalse(self.feed.may_start(self.items[2], expiry))
+        self.assertFalse(self.source.start(self.items[2], expiry))

@@ -8,7 +8,7 @@ from twisted.internet.testing import MemoryReactorClock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient, aio, deferred
-from nebula.client.core.cluster import Cluster
+from nebula.client.core.connections.cluster import Cluster
 from nebula.errors import ClientClosed
 
 TIER = "quick"

@@ -11,7 +11,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
 from nebula.client.core.connections import apis
-from nebula.client.core.jobs.dead_letters import Rules
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.client.core.shares.session import ACCEPT, RELEASE
 from nebula.errors import InvalidArgument, InvalidGroup, NotAuthorised
@@ -46,30 +45,6 @@ class FormatTests(SynchronousTestCase):
         self.assertEqual((retry_id(STATE, b"k", b"v"), len(set(others))), (same, 6))
         self.assertEqual(retry_topic("mailers"), "retry.mailers")
         self.assertNotEqual(retry_topic("a b"), retry_topic("a/b"))
-
-
-class PauseTests(SynchronousTestCase):
-    def test_pauses(self):
-        """If this failed, a record would be given up too early or never, or the defaults would change."""
-        hours = {"retry_for": 6 * 3600}
-        for given, attempts, error, more, expected in (
-            ({}, 5, OSError(), {"random": 0.9}, 8),
-            ({}, 6, OSError(), {}, None),
-            ({}, 5, OSError(), {"delivery_limit": 5}, None),
-            ({"pause": 60}, 3, OSError(), {}, 60),
-            ({"tries": 7}, 6, ValueError(), {"delivery_limit": 5}, 16),
-            ({"pause": 60, "max_pause": 200}, 2, OSError(), {}, 120),
-            ({"pause": 60, "max_pause": 200}, 3, OSError(), {"random": 0.5}, 150),
-            (hours, 10**6, OSError(), {"delivery_limit": 5}, 300),
-            (hours, 50, OSError(), {"elapsed": 6 * 3600 - 7}, 7),
-            (hours, 50, OSError(), {"elapsed": 6 * 3600}, None),
-            (hours, 1, KeyError(), {}, None),
-            (hours | {"tries": 3}, 3, OSError(), {}, None),
-            (hours, 50, Retry(1000), {}, 1000),
-            (hours | {"tries": 1}, 1, Retry(9, count=False), {"elapsed": 10**6}, 9),
-        ):
-            rules = Rules(None, (Exception,), None, 0.5)._replace(**given)
-            self.assertEqual(rules.next_pause(attempts, error, **more), expected, (given, attempts, error))
 
 
 class WaitingPlaceTests(QueueCase):

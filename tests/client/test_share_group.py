@@ -9,9 +9,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
 from nebula.client.core.consuming.consumer import one_by_one
-from nebula.client.core.jobs.dead_letters import Rules
+from nebula.client.core.jobs.dead_letters import LetterRoute
+from nebula.client.core.jobs.policy import RetryRules
 from nebula.client.core.records.building import Message
 from nebula.client.core.shares.member import ShareGroupConsumer
+from nebula.client.workers.letters import end_failed_block
 from nebula.errors.client import CommitFailed, InvalidArgument, NotLeader, UnsupportedByBroker
 from nebula.records.record import build_batch
 from tests.client import sharing_leaders
@@ -295,10 +297,10 @@ class ShareGroupTests(SynchronousTestCase):
 
     def test_dead_letters(self) -> None:
         """Broken: dead letters would not work with queues, as they do with other groups."""
-        member, rules, tries = self.member(), Rules(None, (Exception,), 3, 0.1), []
+        member, rules, tries = self.member(), RetryRules(tries=3, pause=0.1), []
         (record, *_rest) = records = self.world.call(member.records(1, 10.0, mark=False))
         for record in one_by_one(member, records):
-            tries.append(rules.verdict(self.world.core, record, OSError("away")))
+            tries.append(end_failed_block(self.world.core, rules, LetterRoute(None), record, OSError("away")))
         self.assertEqual([type(each) for each in tries], [float, float, dict])
 
     def test_a_deadly_record(self) -> None:

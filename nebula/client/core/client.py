@@ -18,10 +18,11 @@ from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.consuming.positions import ReadPosition
 from nebula.client.core.consuming.starts import Start, partition_offsets, starts_by_partition
 from nebula.client.core.field_texts import fields_in_help
-from nebula.client.core.jobs.queue.fetcher import JobConsumer, QueueFeed
-from nebula.client.core.jobs.queue.retry_topic import JobRetries, RetryTopic
+from nebula.client.core.jobs.group_source import GroupSource
+from nebula.client.core.jobs.queue.fetcher import JobConsumer
 from nebula.client.core.jobs.queue.scheduler import JobScheduler
-from nebula.client.core.jobs.source import Feed, FeedOptions, GroupFeed
+from nebula.client.core.jobs.queue.source import QueueSource
+from nebula.client.core.jobs.source import BufferedSource, SourceOptions
 from nebula.client.core.loop import Loop
 from nebula.client.core.membership.classic_group import DEFAULT_ASSIGNORS, ClassicGroupConsumer
 from nebula.client.core.membership.coordinated_group import CoordinatedGroupConsumer, is_pattern
@@ -182,7 +183,7 @@ class Core:
         self._open: list[Consumer] = []
         self._is_exiting = False
         """Consumers that may still be open."""
-        self._feeds: list[Feed] = []
+        self._sources: list[BufferedSource[Any]] = []
         self._jobs = JobScheduler(self.cluster)
 
     @property
@@ -191,14 +192,14 @@ class Core:
         return self._left if self.cluster.closed else self.publisher.left
 
     @property
-    def feeds(self) -> list[Feed]:
-        """The feeds of the workers that are running. May be called in any thread."""
-        return [each for each in self._feeds if not each.over]
+    def sources(self) -> list[BufferedSource[Any]]:
+        """The sources of the workers that are running. May be called in any thread."""
+        return [each for each in self._sources if not each.is_over]
 
     @property
     def stop_timeout(self) -> float:
         """The longest time for which one of the workers may wait for its handlers when it is stopped."""
-        return max((each.options.stop_timeout for each in self.feeds if each.options.slots is None), default=0.0)
+        return max((each.options.stop_timeout for each in self.sources if each.options.slots is None), default=0.0)
 
     def deadline(self, timeout: float | None) -> float:
         """The deadline of a call that begins now."""
@@ -239,21 +240,20 @@ class Core:
         self._open.append(made)
         return made
 
-    async def feed(self, topics: Sequence[str], deadline: float, given: Consume, options: FeedOptions) -> Feed:
-        """The feed of a worker in a group."""
+    async def job_source(
+        self, topics: Sequence[str], deadline: float, given: Consume, options: SourceOptions
+    ) -> GroupSource | QueueSource:
+        """The source of the jobs for a worker in a group."""
         if self.cluster.closed:
             raise ClientClosed()
         consumer = await self.consumer(topics, deadline, given, JobConsumer)
         assert isinstance(consumer, GroupConsumer)
         made = (
-            QueueFeed(self.cluster, consumer, options, self._jobs)
+            QueueSource(self.cluster, consumer, options, self._jobs, self.publisher)
             if isinstance(consumer, JobConsumer)
-            else GroupFeed(self.cluster, consumer, options)
+            else GroupSource(self.cluster, consumer, options)
         )
-        if isinstance(made, QueueFeed) and isinstance(consumer, JobConsumer) and options.clock_ahead_ms is not None:
-            topic = RetryTopic(self.cluster, self.publisher, consumer)
-            made.retries = JobRetries(made, self.cluster, topic, options.clock_ahead_ms)
-        self._feeds = [*self.feeds, made]
+        self._sources = [*self.sources, made]
         self.loop.background(self._warn_of_missing(topics))
         return made
 
@@ -287,7 +287,7 @@ class Core:
     def group_members(self) -> list[GroupConsumer]:
         """The open consumers that are in a group, except those of workers. May be called in any thread."""
         members = (each for each in self._open if isinstance(each, GroupConsumer) and each.closed is None)
-        return [each for each in members if not any(feed.consumer is each for feed in self._feeds)]
+        return [each for each in members if not any(source.consumer is each for source in self._sources)]
 
     def reader_of(self, record: Message) -> tuple[Consumer | None, ReadPosition | None]:
         """The consumer that has just returned this record and, if an iterator did, its position.
@@ -423,11 +423,11 @@ class Core:
                     each.close()
 
     async def _stop_workers(self, deadline: float) -> None:
-        feeds = self.feeds
-        for feed in feeds:
-            feed.stop(deadline=deadline - min(LAST_COMMIT, (deadline - self.loop.now) / 2))
-        for feed in feeds:
-            await feed.ended()
+        sources = self.sources
+        for source in sources:
+            source.stop_by(deadline - min(LAST_COMMIT, (deadline - self.loop.now) / 2))
+        for source in sources:
+            await source.ended()
 
     async def _abort_transaction(self, deadline: float, grace_s: float) -> None:
         """Abort the transaction that is open after `grace_s`. With a grace period, also wait for a commit."""
@@ -453,8 +453,8 @@ class Core:
         if self.cluster.closed:
             return
         self._left = self.publisher.left
-        for feed in self.feeds:
-            feed.close()
+        for source in self.sources:
+            source.close()
         for each in self._open:
             each.close()
         for sibling in self._siblings:

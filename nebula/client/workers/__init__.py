@@ -1,1 +1,9 @@
-"""The program's side of a worker: the threads or tasks that call its handler."""
+"""The program's side of a worker: the threads or tasks that call its handler. `nebula.client.core.jobs` is the core's.
+
+Like `nebula.client.base`, this is written once for all three clients. A job passes through the first three modules:
+
+- `methods`: the public methods. They check their arguments, and run a pool.
+- `pool`: takes jobs from a source, and ends each attempt with an outcome.
+- `handler`: one call of the program's handler.
+- `letters`: publishes dead letters, which `letter_hook` shows to a subclass's `publish`.
+"""

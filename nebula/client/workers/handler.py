@@ -12,7 +12,7 @@ from dataclasses import is_dataclass
 from types import FrameType, TracebackType, coroutine
 from typing import Any
 
-from nebula.client.core.jobs.dead_letters import is_outage
+from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
 from nebula.client.host import ClientHost
@@ -82,7 +82,7 @@ class Handler:
             try:
                 value = await self._decode(record, self._into)
             except ClientError as failed:
-                if isinstance(failed, UndecodableRecord) or is_outage(failed):
+                if isinstance(failed, UndecodableRecord) or is_transient(failed):
                     raise
                 raise WorkerFault from failed
             result = self._function(value, record) if self._with_record else self._function(value)

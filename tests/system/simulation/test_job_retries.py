@@ -7,6 +7,7 @@ from itertools import pairwise
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
+from nebula.client.core.jobs import policy
 from nebula.client.core.jobs.queue import retry_topic as job_retries
 from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobWorker
@@ -197,7 +198,7 @@ class RetryTests(SceneCase):
 
     def test_many_short_pauses(self):
         """If this failed, jobs with the default pauses would fill the window of their partition."""
-        self.patch(job_retries, "MAX_RELEASED", 20)
+        self.patch(policy, "MAX_RELEASED", 20)
         self.do(self.admin.alter_group_configs(MAILS, {"share.partition.max.record.locks": 100}))
         for kinds in (["failing"] * 50, ["failing"] * 50, ["failing"] * 50, ["healthy"]):
             self.cluster.send(MAILS, kinds)

@@ -1,16 +1,15 @@
-"""The records that a worker has fetched and not finished, and the order in which its handlers may have them.
+"""The jobs that a worker has fetched and not finished, and the order in which its handlers may have them.
 
-The core adds records, and handlers take them in the program's threads or tasks,
-so that a record costs no call into the core.
+The core adds jobs, and handlers take them in the program's threads or tasks, so that a job costs no call into the core.
 
 Rules:
 
-1. Of the records with one ordering key, only the oldest is ready, running or paused for a retry.
-   The others are blocked.
-2. A record that is not finished never lets a later one of its key run, unless that was fetched anew.
-3. Each record that leaves the backlog, finished or not, is appended to `settled` once.
-4. The core wakes one idle handler for new records, and each woken handler wakes more while records remain. Short
-   records are then finished by a few handlers, without a thread switch for each.
+1. Of the jobs with one ordering key, only the oldest is ready, taken or paused for a retry. The others are blocked.
+2. A job that is not finished never lets a later one of its key run, unless that was fetched anew.
+3. Each job that leaves the backlog, finished or not, is appended to `settled` once.
+4. The core wakes one idle handler for new jobs, and each woken handler wakes more while jobs remain. Short jobs are
+   then finished by a few handlers, without a thread switch for each.
+5. Settling a job without a key takes no lock, because Celery may do it in a signal handler.
 """
 
 from __future__ import annotations
@@ -18,127 +17,87 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Container, Hashable, Iterable
 from heapq import heapify, heappop, heappush
-from typing import Any
+from typing import Generic
 
+from nebula.client.core.jobs.job import (
+    FINISHED,
+    SETTLED,
+    TAKEN,
+    FetchedJob,
+    JobOutcome,
+    JobState,
+    PartitionT,
+)
 from nebula.client.core.loop import HostLock
-from nebula.client.core.records.building import Message
-from nebula.records.retries import RetryState
 
 
-class WorkItem:
-    """One record in the backlog."""
-
-    __slots__ = (
-        "delay",
-        "dropped",
-        "failing_since",
-        "failures",
-        "finished",
-        "history",
-        "job",
-        "key",
-        "number",
-        "outages",
-        "record",
-        "rejected",
-        "relocked",
-        "source",
-        "started",
-    )
-
-    def __init__(self, record: Message, source: Any, key: Hashable) -> None:
-        self.record = record
-        self.job = record
-        """The record for the handler. For a record of a retry topic, that is the original one."""
-        self.history: RetryState | None = None
-        """The earlier attempts of a job that comes from a retry topic."""
-        self.source = source
-        """The state of its partition, which only the core uses."""
-        self.key = key
-        """The ordering key; None if the record is independent of all others."""
-        self.number = 0
-        """The record's place in the order of starts: `Backlog.add` adds its place in the order of arrival."""
-        self.started = False
-        self.finished = False
-        self.dropped = False
-        """Whether it is given up to another member while it runs. It is then not retried here."""
-        self.failures = 0
-        """The failed attempts in this worker that count against the record."""
-        self.failing_since: float | None = None
-        """The time of its first failure, on the core's clock. Postponing the record moves it."""
-        self.outages = 0
-        """The attempts that failed because the cluster was unavailable."""
-        self.delay: float | None = None
-        """Seconds for which a queue withholds a job that has failed. None: the job has not failed, so its delivery does
-        not count.
-        """
-        self.relocked = False
-        """Whether a queue has delivered the job again meanwhile. Its lock was lost, so another worker may have run
-        it.
-        """
-        self.rejected = False
-        """Whether a queue gives the job up if it is settled unfinished."""
-
-
-class Backlog:
-    """Hands out the oldest record that is not blocked. Any thread may call its methods."""
+class Backlog(Generic[PartitionT]):
+    """Hands out the oldest job that is not blocked. Any thread may call its methods."""
 
     def __init__(self, lock: HostLock) -> None:
         self._lock = lock
         self._count = 0
         self.is_closed = False
-        self._ready: list[tuple[int, WorkItem]] = []
-        self._running: set[WorkItem] = set()
-        self._paused: set[WorkItem] = set()
-        self._blocked: dict[Hashable, deque[WorkItem] | None] = {}
-        """For each key with a ready, running or paused record, the records behind it."""
+        """Whether no more jobs are handed out."""
+        self._ready: list[tuple[int, FetchedJob[PartitionT]]] = []
+        self._taken: set[FetchedJob[PartitionT]] = set()
+        self._revoked: set[FetchedJob[PartitionT]] = set()
+        """The taken jobs that go to other members. They may still finish, but are not retried here."""
+        self._paused: set[FetchedJob[PartitionT]] = set()
+        self._blocked: dict[Hashable, deque[FetchedJob[PartitionT]] | None] = {}
+        """For each key with a ready, taken or paused job, the jobs behind it."""
         self._idle: list[Callable[[], object]] = []
         """The function that wakes each idle handler. The last to become idle is woken first."""
-        self.settled: deque[WorkItem] = deque()
-        """The records that have left the backlog. The core removes them from here."""
+        self.settled: deque[FetchedJob[PartitionT]] = deque()
+        """The jobs that have left the backlog. The core removes them from here."""
 
     @property
     def ready(self) -> int:
-        """How many records a handler could take now."""
+        """How many jobs a handler could take now."""
         return 0 if self.is_closed else len(self._ready)
 
-    def running(self) -> list[WorkItem]:
-        """The records that handlers have."""
-        with self._lock:
-            return list(self._running)
+    def taken(self) -> list[FetchedJob[PartitionT]]:
+        """The jobs that handlers have, or whose retry is being arranged."""
+        return list(self._taken.copy())
 
-    def add(self, items: Iterable[WorkItem], paused: Container[WorkItem] = ()) -> None:
-        """Add records. Those in `paused` wait for `resume`, unless they wait for an earlier record of their key."""
+    def add(self, jobs: Iterable[FetchedJob[PartitionT]], paused: Container[FetchedJob[PartitionT]] = ()) -> None:
+        """Add jobs. Those in `paused` wait for `resume`, unless they wait for an earlier job of their key."""
         blocked = self._blocked
         with self._lock:
-            for item in items:
+            for job in jobs:
                 self._count += 1
-                item.number += self._count
-                key = item.key
+                job.number += self._count
+                key = job.key
                 if key is None or key not in blocked:
                     if key is not None:
                         blocked[key] = None
-                    if item in paused:
-                        self._paused.add(item)
+                    if job in paused:
+                        job.move(JobState.PAUSED)
+                        self._paused.add(job)
                     else:
-                        heappush(self._ready, (item.number, item))
+                        heappush(self._ready, (job.number, job))
                 elif (behind := blocked[key]) is None:
-                    blocked[key] = deque((item,))
+                    blocked[key] = deque((job,))
                 else:
-                    behind.append(item)
+                    behind.append(job)
 
-    def take(self) -> WorkItem | None:
-        """The next record for a handler; None if none is ready."""
+    def add_taken(self, job: FetchedJob[PartitionT]) -> None:
+        """Add a job without a key that no handler is to get. The caller settles it."""
+        job.move(TAKEN)
+        self._taken.add(job)
+
+    def take(self) -> FetchedJob[PartitionT] | None:
+        """The next job for a handler; None if none is ready."""
         with self._lock:
             if not self._ready or self.is_closed:
                 return None
-            item = heappop(self._ready)[1]
-            item.started = True
-            self._running.add(item)
-            return item
+            job = heappop(self._ready)[1]
+            job.state = TAKEN
+            self._taken.add(job)
+            return job
 
     def add_idle_handler(self, wake: Callable[[], object]) -> bool:
-        """Call `wake` when a record may be ready, or the backlog is closed. False: that is so already."""
+        """Call `wake` when a job may be ready, or the backlog is closed. False: that is so already."""
         with self._lock:
             if self._ready or self.is_closed:
                 return False
@@ -146,66 +105,82 @@ class Backlog:
             return True
 
     def wake_handlers(self, count: int) -> None:
-        """Wake up to `count` idle handlers, but no more than records are ready."""
+        """Wake up to `count` idle handlers, but no more than jobs are ready."""
         if self._ready:
             with self._lock:
                 woken = [self._idle.pop() for _ in range(min(count, len(self._ready), len(self._idle)))]
             for wake in woken:
                 wake()
 
-    def settle(self, item: WorkItem, finished: bool = True) -> None:
-        """A running record leaves the backlog, and the next one of its key becomes ready."""
-        with self._lock:
-            item.finished = finished
-            self._leave(item)
-            self._running.remove(item)
+    def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome) -> None:
+        """A taken job leaves the backlog, and the next one of its key becomes ready."""
+        assert job in self._taken, f"a job that is {job.state.name} cannot be settled"
+        if job.key is None and outcome is FINISHED:
+            job.state, job.outcome = SETTLED, outcome
+            self.settled.append(job)
+        elif job.key is None:
+            self._leave(job, outcome)
+        else:
+            with self._lock:
+                self._leave(job, outcome)
+        self._taken.remove(job)  # last, because a stop collects the settled jobs as soon as none is taken
 
-    def pause(self, item: WorkItem) -> None:
-        """A running record has failed. It blocks its key until `resume` makes it ready again."""
+    def pause(self, job: FetchedJob[PartitionT]) -> None:
+        """A taken job has failed. It blocks its key until `resume` makes it ready again."""
         with self._lock:
-            if item.dropped:
-                self._leave(item)
+            if job in self._revoked:
+                self._leave(job, JobOutcome.RETURNED)
             else:
-                self._paused.add(item)
-            self._running.remove(item)
+                job.move(JobState.PAUSED)
+                self._paused.add(job)
+            self._taken.remove(job)
 
-    def resume(self, item: WorkItem) -> None:
-        """Make a paused record ready, unless it was dropped meanwhile."""
+    def resume(self, job: FetchedJob[PartitionT]) -> None:
+        """Make a paused job ready, unless it was dropped meanwhile."""
         with self._lock:
-            if item in self._paused:
-                self._paused.remove(item)
-                heappush(self._ready, (item.number, item))
+            if job in self._paused:
+                self._paused.remove(job)
+                job.move(JobState.RESUMED)
+                heappush(self._ready, (job.number, job))
 
-    def drop(self, chosen: Callable[[WorkItem], bool]) -> None:
-        """Remove records that go to other members. Those that are running may still finish."""
+    def drop(self, chosen: Callable[[FetchedJob[PartitionT]], bool]) -> None:
+        """Return the jobs that go to other members. Those that are taken may still finish."""
         with self._lock:
             for key, behind in self._blocked.items():
                 if behind:
-                    self.settled.extend(filter(chosen, behind))
                     self._blocked[key] = deque(each for each in behind if not chosen(each))
-            for item in filter(chosen, self._running):
-                item.dropped = True
-            waiting = list(filter(chosen, [*(item for _number, item in self._ready), *self._paused]))
+                    self.return_unstarted(filter(chosen, behind))
+            self._revoked = {job for job in self.taken() if job in self._revoked or chosen(job)}
+            waiting = list(filter(chosen, [*(job for _number, job in self._ready), *self._paused]))
             self._ready = [each for each in self._ready if not chosen(each[1])]
             heapify(self._ready)
             self._paused.difference_update(waiting)
-            for item in waiting:
-                self._leave(item)
+            for job in waiting:
+                self._leave(job, JobOutcome.RETURNED)
+
+    def return_unstarted(self, jobs: Iterable[FetchedJob[PartitionT]]) -> None:
+        """Settle jobs that were never ready, so that no other job waits for them."""
+        for job in jobs:
+            job.state, job.outcome = SETTLED, JobOutcome.RETURNED
+            self.settled.append(job)
 
     def close(self) -> None:
-        """Drop all records, hand out no more, and wake all idle handlers."""
+        """Drop all jobs, hand out no more, and wake all idle handlers."""
         self.is_closed = True
-        self.drop(lambda _item: True)
+        self.drop(lambda _job: True)
         with self._lock:
             woken, self._idle = self._idle, []
         for wake in woken:
             wake()
 
-    def _leave(self, item: WorkItem) -> None:
-        self.settled.append(item)
-        if item.key is not None:
-            if behind := self._blocked[item.key]:
+    def _leave(self, job: FetchedJob[PartitionT], outcome: JobOutcome) -> None:
+        if outcome is not FINISHED and outcome is JobOutcome.RETURNED and job.has_started:
+            outcome = JobOutcome.INTERRUPTED
+        job.state, job.outcome = SETTLED, outcome
+        self.settled.append(job)
+        if job.key is not None:
+            if behind := self._blocked[job.key]:
                 following = behind.popleft()
                 heappush(self._ready, (following.number, following))
             else:
-                del self._blocked[item.key]
+                del self._blocked[job.key]

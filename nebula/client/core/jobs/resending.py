@@ -20,7 +20,7 @@ from nebula.client.core.client import Consume, Core
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.consuming.offsets import fetch_batches
 from nebula.client.core.consuming.positions import measure_whole_batches
-from nebula.client.core.jobs.dead_letters import Resent
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import NOBODY, CommittedOffset, NonMemberCoordinator, fetch_committed
 from nebula.client.core.producing.transactions import ABORT_S, ClientTransactions
 from nebula.client.core.records.building import Message, read
@@ -55,6 +55,17 @@ MAX_RECORDS_IN_FLIGHT = 500
 """Dead letters that are sent back together."""
 MAX_KEPT_BATCHES = 100
 """The origins whose last batch is kept in memory."""
+
+
+@fields_in_help
+class Resent(NamedTuple):
+    """The result of resending dead letters."""
+
+    topics: dict[str, int]
+    """How many went to each topic."""
+    left: int
+    """The number of dead letters that were not resent: their origin is unknown,
+    or they have no copy and their job is deleted."""
 
 
 class ReturningLetter(NamedTuple):

@@ -1,1 +1,9 @@
-"""The jobs of a worker on a queue."""
+"""The jobs of a share group's member, for workers and for Celery.
+
+- `source`: the `JobSource`. It turns fetched records into jobs, and lets the failed ones wait.
+- `retry_topic`: stores a failed job as a schedule, and restores it.
+- `fetcher`: the requests to the leaders, which acquire jobs, renew their locks and acknowledge them.
+- `acknowledgements`: the locks of one partition, and the acknowledgement for each outcome.
+- `scheduler`: how many jobs to request from which leader; `order` does that for a strict order of topics.
+- `prefetch`: how many jobs to hold beyond those that run.
+"""

@@ -1,5 +1,5 @@
-"""A worker on a queue, for `run` and for Celery: it acquires the jobs that `JobScheduler` allows, and acknowledges each
-by itself.
+"""The requests of a worker on a queue: it acquires the jobs that `JobScheduler` allows, and acknowledges each by
+itself.
 
 A session has one request in flight, so an acknowledgement waits for a fetch that waits for jobs. Therefore fetches wait
 only briefly while the worker has jobs. A finished job is accepted again until a leader confirms that, also after
@@ -8,32 +8,29 @@ its lock was lost.
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from itertools import filterfalse, groupby
-from operator import attrgetter, countOf
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE
-from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.positions import NO_LIMIT
-from nebula.client.core.jobs.backlog import WorkItem
-from nebula.client.core.jobs.queue.order import OrderedSlots
-from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
-from nebula.client.core.jobs.queue.retry_topic import JobRetries
-from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobScheduler, JobSession, JobSlots
-from nebula.client.core.jobs.source import BUSY_TICK_S, RANK_STEP, Feed, FeedOptions
-from nebula.client.core.loop import HostLock
+from nebula.client.core.jobs.job import FINISHED
+from nebula.client.core.jobs.queue.acknowledgements import (
+    ACCEPTED,
+    JobPosition,
+    QueueJob,
+    joined,
+    unfinished_acknowledgement,
+)
+from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobScheduler, JobSession
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
-from nebula.client.core.records.building import Message
 from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.shares.session import (
     ACCEPT,
     ALONE,
     MAX_RECORDS_AT_ONCE,
-    REJECT,
-    RELEASE,
     RENEW,
     RENEWALS,
     WITH_OTHERS,
@@ -57,71 +54,9 @@ LEADER_CHECK_S = 0.5
 """The longest time for which a worker with prefetched jobs does not ask their leader, and so would not notice a new
 one.
 """
-QUIET_TICK_S = 2.0
-"""Seconds between the checks of an idle feed that has no `stop` event and no timeout to watch."""
-HANDOVER_S = 0.001
-"""The longest time for which the next fetch waits until handlers have taken the new jobs. Short jobs have ended by
-then, so one request serves all handlers. Otherwise they would stay in two groups that take turns."""
-PREFETCH_TICK_S = 0.005
-"""Seconds between the checks of a feed with prefetched jobs, so that it fetches more before they run out."""
-ACCEPTED: bodies.ShareAcknowledgeRequestAcknowledgementBatches = {"acknowledge_types": [ACCEPT]}
-"""The usual acknowledgement. All jobs share this object."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
-_PARTITION = attrgetter("source", "record.topic")
+_PARTITION = attrgetter("partition", "record.topic")
 _ACKNOWLEDGING, _FINISHED, _ERROR, _OFFSET = map(attrgetter, ("acknowledging", "finished", "error", "offset"))
-
-
-class JobPosition(SharePosition):
-    """The jobs of one partition that the worker has acquired."""
-
-    def __init__(self, tp: TopicPartition, identity: IdentifiedPartition, lock: HostLock) -> None:
-        super().__init__(tp, identity, lock)
-        self.leader = -1
-        """The node that has locked the jobs."""
-        self.locked: dict[Offset, float] = {}
-        """For each unfinished job, when its lock was last taken or renewed."""
-        self.outcomes: dict[Offset, bodies.ShareAcknowledgeRequestAcknowledgementBatches] = {}
-        """The acknowledgements to send."""
-
-    @property
-    def finished(self) -> bool:
-        return not self.locked and not self.outcomes
-
-    def drop(self) -> None:
-        self.locked, self.outcomes = {}, {}
-
-    @property
-    def only_accepts(self) -> bool:
-        """Whether a fetch can carry the acknowledgements. It has none of Nebula's own fields for them."""
-        return countOf(self.outcomes.values(), ACCEPTED) == len(self.outcomes)
-
-    def batches(self) -> list[bodies.ShareAcknowledgeRequestAcknowledgementBatches]:
-        """Remove the acknowledgements and return them in order."""
-        only_accepts, outcomes, self.outcomes = self.only_accepts, self.outcomes, {}
-        if outcomes and only_accepts and (last := max(outcomes)) - (first := min(outcomes)) < len(outcomes):
-            return [{"first_offset": first, "last_offset": last, **ACCEPTED}]
-        return _joined(outcomes)
-
-
-def _unfinished_outcome(item: WorkItem) -> bodies.ShareAcknowledgeRequestAcknowledgementBatches:
-    if item.rejected:
-        return {"acknowledge_types": [REJECT]}
-    if item.delay is not None:
-        return {"acknowledge_types": [RELEASE], "delay_ms": math.ceil(item.delay * 1000)}
-    return {"acknowledge_types": [RELEASE], "not_started": True, "interrupted": item.started}
-
-
-def _joined(
-    outcomes: dict[Offset, bodies.ShareAcknowledgeRequestAcknowledgementBatches],
-) -> list[bodies.ShareAcknowledgeRequestAcknowledgementBatches]:
-    """Acknowledgement batches, in which adjacent jobs with the same outcome are one."""
-    found: list[bodies.ShareAcknowledgeRequestAcknowledgementBatches] = []
-    for offset, outcome in sorted(outcomes.items()):
-        if (before := outcomes.get(offset - 1)) is outcome or before == outcome:
-            found[-1]["last_offset"] = offset
-        else:
-            found.append({"first_offset": offset, "last_offset": offset, **outcome})
-    return found
 
 
 class JobFetcher(ShareFetcher):
@@ -133,14 +68,15 @@ class JobFetcher(ShareFetcher):
     accepts_late = True
     positions: dict[TopicPartition, JobPosition]  # type: ignore[assignment]
     _sessions: dict[int, JobSession]  # type: ignore[assignment]
-    feed: Any = None
-    """The `QueueFeed` that gets the jobs."""
+    receiver: JobReceiver
+    _scheduler: JobScheduler | None = None
+    """None until `attach`. No request is made before that."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self.active: dict[tuple[IdentifiedPartition, Offset], WorkItem] = {}
+        self.active: dict[tuple[IdentifiedPartition, Offset], QueueJob] = {}
         """The jobs in the backlog."""
-        self.waiting: set[WorkItem] = set()
+        self.waiting: set[QueueJob] = set()
         """The failed ones among them that wait for a retry, and leave their handlers to other jobs."""
         self.sessions: list[JobSession] = []
         self.readable: list[JobSession] = []
@@ -151,9 +87,15 @@ class JobFetcher(ShareFetcher):
         self._assigned: object = None
         """The positions and their leaders when the sessions last got their partitions."""
 
+    def attach(self, receiver: JobReceiver, scheduler: JobScheduler) -> None:
+        """Begin to fetch jobs for `receiver`."""
+        self.receiver, self._scheduler, self.may_block = receiver, scheduler, receiver.slots.may_block
+        scheduler.workers.setdefault(receiver.slots, []).append(self)
+        self.dead_letters.check_soon()
+
     def pump_soon(self) -> None:
-        if self.feed is not None and not self.closed:
-            self.feed.scheduler.pump_soon()
+        if self._scheduler is not None and not self.closed:
+            self._scheduler.pump_soon()
 
     @property
     def can_return_jobs(self) -> bool:
@@ -175,11 +117,11 @@ class JobFetcher(ShareFetcher):
         """Whether the member has no locks, and nothing to acknowledge."""
         return not any(map(_ACKNOWLEDGING, self.sessions)) and all(map(_FINISHED, self.positions.values()))
 
-    def is_locked(self, item: WorkItem, now: float) -> bool:
+    def is_locked(self, job: QueueJob, now: float) -> bool:
         """Whether the member still has a job's lock, as far as it knows. Any thread may call this."""
-        each = self.positions.get(item.record[:2])  # type: ignore[call-overload]  # equal to a TopicPartition
-        since = None if each is None else each.locked.get(item.record.offset)
-        return since is not None and now - since < self._lock_s and self._has_locks(each, item.source)
+        each = self.positions.get(job.record[:2])  # type: ignore[call-overload]  # equal to a TopicPartition
+        since = None if each is None else each.locked.get(job.record.offset)
+        return since is not None and now - since < self._lock_s and self._has_locks(each, job.partition)
 
     def _has_locks(self, position: JobPosition, identity: IdentifiedPartition) -> bool:
         """Whether the position is still that of a job's partition, and its session is connected."""
@@ -195,7 +137,7 @@ class JobFetcher(ShareFetcher):
         if -1 in leaders or self._assigned != (self.positions, leaders):
             self._assigned = dict(self.positions), leaders
             self._assign_sessions()
-        self.readable, may_fetch = [], self.dead_letters.is_checked and not self.feed.stopping
+        self.readable, may_fetch = [], self.dead_letters.is_checked and not self.receiver.is_stopping
         for session in self.sessions:
             session.positions = session.assigned
             if not session.fetching:
@@ -232,10 +174,10 @@ class JobFetcher(ShareFetcher):
 
     def _may_group(self, position: JobPosition) -> bool:
         """Whether a partition's acknowledgements may wait for those of further jobs."""
-        return self.feed.is_grouping and not self.feed.stopping and position.only_accepts
+        return self.receiver.is_grouping and not self.receiver.is_stopping and position.only_accepts
 
     def _can_fetch_carry(self, session: JobSession, position: JobPosition) -> bool:
-        return position.only_accepts and position in session.positions and self.feed.slots.fetches_all_partitions
+        return position.only_accepts and position in session.positions and self.receiver.slots.fetches_all_partitions
 
     def send_after_fetch(self) -> None:
         """Send the acknowledgements that no fetch has taken. Without any, the request checks that the leader is the
@@ -243,7 +185,7 @@ class JobFetcher(ShareFetcher):
         """
         for session in self.sessions:
             for each in () if session.fetching else self._locked_by(session):
-                must_check = self.feed.slots.prefetches and self._loop.now - session.asked_at >= LEADER_CHECK_S
+                must_check = self.receiver.slots.prefetches and self._loop.now - session.asked_at >= LEADER_CHECK_S
                 if must_check or (each.outcomes and not self._may_group(each)):
                     self._begin(session, self._acknowledge(session))
                     break
@@ -330,7 +272,7 @@ class JobFetcher(ShareFetcher):
             return
         finally:
             ranges, each.out = each.out, []
-        self.feed.collect()
+        self.receiver.collect()
         # A stalled process reads the response late, when the locks may have expired.
         since, finished = min(self._loop.now, self._sessions[leader].due_at), self._unconfirmed[each.identity]
         if finished:
@@ -339,22 +281,22 @@ class JobFetcher(ShareFetcher):
         for first, end in ranges:
             for offset in filterfalse(each.locked.__contains__, range(first, end)):
                 each.outcomes[offset] = ACCEPTED  # it has finished here already, or compaction has removed its record
-        self.feed.deliver(each, jobs)
+        self.receiver.deliver(each, jobs)
 
     # Acknowledging.
 
-    def settle(self, items: Iterable[WorkItem]) -> None:
+    def settle(self, jobs: Iterable[QueueJob]) -> None:
         """Acknowledge jobs that have left the backlog. Only its own failure counts as a job's delivery."""
         expired = self._loop.now - self._lock_s
-        for (identity, topic), neighbors in groupby(items, _PARTITION):
+        for (identity, topic), neighbors in groupby(jobs, _PARTITION):
             each = self.positions.get(TopicPartition(topic, identity[1]))
             has_locks, unconfirmed = each is not None and self._has_locks(each, identity), self._unconfirmed[identity]
-            for item in neighbors:
-                offset = item.record.offset
-                if item.finished:
+            for job in neighbors:
+                offset = job.record.offset
+                if job.outcome is FINISHED:
                     unconfirmed.add(offset)
                 if each is not None and each.locked.pop(offset, expired) > expired and has_locks:
-                    each.outcomes[offset] = ACCEPTED if item.finished else _unfinished_outcome(item)
+                    each.outcomes[offset] = ACCEPTED if job.outcome is FINISHED else unfinished_acknowledgement(job)
         self.pump_soon()
 
     def _note_late(self, session: JobSession) -> bool:
@@ -429,7 +371,7 @@ class JobFetcher(ShareFetcher):
         for each in positions:
             each.locked = {offset: since for offset, since in each.locked.items() if now - since < self._lock_s}
         renewal: bodies.ShareAcknowledgeRequestAcknowledgementBatches = {"acknowledge_types": [RENEW]}
-        renewals = {each.identity: _joined(dict.fromkeys(each.locked, renewal)) for each in positions if each.locked}
+        renewals = {each.identity: joined(dict.fromkeys(each.locked, renewal)) for each in positions if each.locked}
         if not renewals or session.leader not in self._cluster.metadata.nodes:
             return
         connection = self._cluster.node(session.leader, self._purpose)
@@ -459,7 +401,7 @@ class JobFetcher(ShareFetcher):
 
 
 class JobConsumer(ShareGroupConsumer):
-    """The member of a share group that a `QueueFeed` uses."""
+    """The member of a share group that a `QueueSource` uses."""
 
     fetcher_class = JobFetcher
 
@@ -488,119 +430,3 @@ class JobConsumer(ShareGroupConsumer):
             self.jobs.positions = held
             for each in held.values():
                 each.leaving = True
-
-
-class QueueFeed(Feed):
-    """The feed of a share group's member."""
-
-    consumer: JobConsumer
-
-    def __init__(self, cluster: Cluster, consumer: JobConsumer, options: FeedOptions, scheduler: JobScheduler) -> None:
-        super().__init__(cluster, consumer, options)
-        self.fetcher, self.scheduler = consumer.jobs, scheduler
-        self.fetcher.feed = self
-        self.slots = options.slots or (
-            JobSlots(self._capacity) if options.ranks is None else OrderedSlots(self._capacity, options.ranks)
-        )
-        self.slots.prefetches |= options.prefetch > 0
-        self._window = PrefetchWindow(options.prefetch, self.backlog) if options.prefetch else None
-        self.is_grouping = False
-        """Whether fetches and acknowledgements wait until more jobs have finished."""
-        self._handed_over_by = -math.inf
-        self.retries: JobRetries | None = None
-        """The keeper of failed jobs; None with Celery, which has its own retries."""
-        scheduler.workers.setdefault(self.slots, []).append(self.fetcher)
-        self.fetcher.may_block = self.slots.may_block
-        self.fetcher.dead_letters.check_soon()
-        self.on_delivery: Callable[[list[WorkItem]], object] = len
-        """Called with the jobs that were added to the backlog."""
-        if options.must_stop is bool and options.idle_timeout is None:
-            self._idle_tick_s = QUIET_TICK_S
-
-    def _capacity(self) -> int:
-        if self.is_grouping:
-            return 0
-        return self._free_handlers() + (self._window.size + self._window.expected_starts if self._window else 0)
-
-    def _free_handlers(self) -> int:
-        """The handlers without a job; negative if jobs wait."""
-        return self.options.concurrency - len(self.fetcher.active) + len(self.fetcher.waiting)
-
-    @property
-    def delivery_limit(self) -> int:
-        return self.fetcher.delivery_limit if self.fetcher.delay_max_ms else 0
-
-    def may_start(self, item: WorkItem, now: float) -> bool:
-        """Whether the job's lock has lasted since its delivery."""
-        is_current = self.fetcher.active.get((item.source, item.record.offset)) is item and not item.relocked
-        return is_current and self.fetcher.is_locked(item, now)
-
-    def deliver(self, position: JobPosition, jobs: list[Message]) -> None:
-        """Add fetched jobs to the backlog, and return those to the queue for which the worker has no place.
-        A job that comes again while it is still here, as after a change of leader, is not started twice."""
-        active, identity, items = self.fetcher.active, position.identity, []
-        wanted = len(jobs)
-        if self.stopping:
-            wanted = 0
-        elif self.options.slots is None and self.fetcher.can_return_jobs:
-            wanted = max(0, self._free_handlers() + self.options.prefetch)
-        for job in jobs:
-            if (known := active.setdefault((identity, job.offset), item := WorkItem(job, identity, None))) is item:
-                items.append(item)
-            else:
-                known.relocked = True
-        if self.options.ranks is not None:
-            for item in items:
-                item.number = self.options.ranks.get(position.tp.topic, 0) * RANK_STEP
-        if self.retries is not None and position.tp.topic == self.retries.topic.name:
-            for item in items:
-                self.retries.restore(item)
-        self.slots.note_jobs()
-        if self._window is not None:
-            self._window.note_delivery(len(items) > wanted, self._loop.now)
-        self.backlog.add(items[:wanted])
-        self.backlog.settled.extend(items[wanted:])
-        self.collect()
-        self._handed_over_by = self._loop.now + HANDOVER_S if self._free_handlers() > 0 else -math.inf
-        self.on_delivery(items)
-
-    def _has_fetched(self) -> bool:
-        return self.fetcher.has_sessions and (self.retries is None or self.retries.topic.is_checked)
-
-    def _resume(self, item: WorkItem) -> None:
-        self.fetcher.waiting.discard(item)
-        super()._resume(item)
-
-    def _fill(self) -> bool:
-        fetcher, now = self.fetcher, self._loop.now
-        self.consumer.raise_errors()
-        if self._window is not None:
-            self._window.drop_overdue(fetcher.active.values(), now)
-            self.collect()
-        if self._window is not None and self._window.size:
-            self.is_grouping = self._window.may_delay_requests(now)
-        else:
-            self.is_grouping = now < self._handed_over_by and self.backlog.ready > 0
-        if self.is_grouping and now < self._handed_over_by:
-            self._tick.by(self._handed_over_by)
-        fetcher.pump_soon()
-        return bool(fetcher.active)
-
-    def _busy_tick_s(self) -> float:
-        return PREFETCH_TICK_S if self._window is not None and self.backlog.ready else BUSY_TICK_S
-
-    def collect(self) -> None:
-        settled, fetcher, finished = self.backlog.settled, self.fetcher, 0
-        if settled:
-            items = [settled.popleft() for _ in range(len(settled))]
-            for item in items:
-                del fetcher.active[item.source, item.record.offset]
-            if fetcher.waiting:
-                fetcher.waiting.difference_update(items)
-            fetcher.settle(items)
-            finished = sum(map(_FINISHED, items))
-        if self._window is not None and fetcher.can_return_jobs:
-            self._window.note_finished(finished, self._loop.now)
-
-    def _interrupt(self, running: list[WorkItem]) -> None:
-        self.fetcher.settle(running)

@@ -4,7 +4,7 @@ A job that waits in one worker cannot start in another. So a worker fetches ahea
 finished, and returns those that wait nevertheless.
 
 If the handlers finish a full window faster than a fetch takes, the worker and the leader would work in turns. The next
-fetch then also replaces the waiting jobs that are expected to start before its response. If they have not, the feed
+fetch then also replaces the waiting jobs that are expected to start before its response. If they have not, the source
 returns the surplus at once.
 """
 
@@ -13,7 +13,10 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from nebula.client.core.jobs.backlog import Backlog, WorkItem
+from nebula.client.core.jobs.backlog import Backlog
+from nebula.client.core.jobs.job import WAITING
+from nebula.client.core.jobs.queue.acknowledgements import QueueJob
+from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 
 WORK_AHEAD_S = 0.25
 """A worker fetches ahead about as many jobs as it finishes in this time."""
@@ -26,14 +29,14 @@ MAX_GROUPING_S = 0.05
 class PrefetchWindow:
     """The prefetched jobs of one worker."""
 
-    def __init__(self, limit: int, backlog: Backlog) -> None:
+    def __init__(self, limit: int, backlog: Backlog[IdentifiedPartition]) -> None:
         self._limit = limit
         self._backlog = backlog
         self.size = 0
         """The number of jobs to fetch ahead."""
         self._finished, self._finished_at = 0.0, -math.inf
         """The number of finished jobs, which decays exponentially, and the time of that value."""
-        self._unstarted: set[WorkItem] = set()
+        self._unstarted: set[QueueJob] = set()
         """The jobs that were waiting at the latest check."""
         self._starts_per_fetch = 0
         """An estimate of the jobs that can start while a fetch is in flight."""
@@ -71,11 +74,11 @@ class PrefetchWindow:
         self._grouping_since = now
         return False
 
-    def drop_overdue(self, jobs: Iterable[WorkItem], now: float) -> None:
+    def drop_overdue(self, jobs: Iterable[QueueJob], now: float) -> None:
         """Remove those of the worker's jobs from the backlog that have waited for too long."""
         if now - self._checked_at >= WAIT_CHECK_S:
-            unstarted = {item for item in jobs if not item.started}
+            unstarted = {job for job in jobs if job.state is WAITING}
             if overdue := unstarted & self._unstarted:
-                self._backlog.drop(lambda item: item in overdue and not item.started)
+                self._backlog.drop(lambda job: job in overdue and job.state is WAITING)
                 self._finished, self.size = 0.0, 0
             self._unstarted, self._checked_at = unstarted - overdue, now

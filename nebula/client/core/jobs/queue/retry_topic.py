@@ -1,21 +1,11 @@
-"""The retries of a queue's failed jobs. `nebula.records.retries` is their format.
-
-A job waits for its next attempt in the first of these places that is possible:
-
-1. In its partition, released with a delay, if the pause is short. That is the cheapest way, but it uses one of the
-   group's deliveries and a place in the partition's window, and does not record when the job first failed.
-2. In the group's retry topic, as a schedule. The job is accepted only after the schedule is stored.
-3. In its partition after all, if the retry topic cannot be used and the job has a delivery left.
-4. In the worker, which renews its lock. After a stop or a crash, the next worker starts it at once.
-"""
+"""A queue's retry topic, in which failed jobs wait as schedules. `nebula.records.retries` is their format."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
 from contextlib import suppress
-from heapq import heappop, heappush
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING
 
 from nebula.client.core.administration.acls import OPERATIONS
 from nebula.client.core.administration.admin import TopicCalls
@@ -23,8 +13,9 @@ from nebula.client.core.administration.groups import GroupCalls
 from nebula.client.core.administration.letter_topics import size_for_copies
 from nebula.client.core.connections.apis import METADATA
 from nebula.client.core.connections.cluster import Cluster
-from nebula.client.core.jobs.backlog import WorkItem
-from nebula.client.core.loop import Promise, Task
+from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
+from nebula.client.core.jobs.queue.acknowledgements import QueueJob
+from nebula.client.core.loop import Task
 from nebula.client.core.producing.producer import Publisher
 from nebula.client.core.producing.schedules import UNSUPPORTED, cluster_level, find_schedule_topic, schedule_record
 from nebula.client.core.records.building import Message, counted_deliveries, delivered
@@ -50,12 +41,6 @@ from nebula.wire import errors
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
-SHORT_PAUSE_S = 10.0
-"""The longest pause for which a job stays in its partition. The default pauses are all shorter."""
-MAX_RELEASED = 200
-"""The jobs that one worker lets wait in their partitions at a time. A partition's window holds 2,000."""
-MAX_WAITING = 1000
-"""The failed jobs that a worker may have besides those for its handlers."""
 DUE_STEPS_MS = (30.0, 1000), (3.0, 100), (0.0, 1)
 """From these pauses on, due times are rounded up to these steps. The broker delivers the retries that are due together
 in one transaction, and with jitter each would otherwise need its own.
@@ -72,23 +57,13 @@ MAX_PASS_ON_S = 60.0
 """The longest pause of a retry that keeps reaching workers which do not read its job's topic."""
 
 
-class NextAttempt(NamedTuple):
-    """When a failed job is to run again, and its history until then."""
-
-    pause: float
-    attempts: int
-    """The failed attempts so far."""
-    elapsed: float
-    """Seconds from the first failure until the next attempt."""
-    error: str
-    counts: bool = True
-    """False if the job was postponed without using an attempt."""
-
-
 class RetryTopic:
     """A worker's use of its group's retry topic: it finds or creates the topic, subscribes, and writes schedules."""
 
-    def __init__(self, cluster: Cluster, publisher: Publisher, consumer: ShareGroupConsumer) -> None:
+    def __init__(
+        self, cluster: Cluster, publisher: Publisher, consumer: ShareGroupConsumer, clock_ahead_ms: Callable[[], int]
+    ) -> None:
+        self._clock_ahead_ms = clock_ahead_ms
         self._cluster, self._loop = cluster, cluster.loop
         self._publisher = publisher
         self._consumer = consumer
@@ -100,6 +75,9 @@ class RetryTopic:
         self._set_up: Task[bytes] | None = None
         """The latest set-up. Its result is the ID of the schedule topic."""
         self._refused_until = -math.inf
+        self._warned: set[object] = set()
+
+    # Setting up.
 
     async def discover(self) -> None:
         """Subscribe once the topic exists, because any worker of the group must be able to run a retry."""
@@ -172,6 +150,8 @@ class RetryTopic:
         begun = await GroupCalls(self._cluster).share_offsets(self._group, deadline)
         return all(TopicPartition(self.name, number) in begun for number in partitions)
 
+    # Storing and restoring jobs.
+
     async def schedule(self, job: Message, state: RetryState, due_ms: int) -> None:
         """Store a job's retry. :raises ClientError: it may not be stored, or may never be read."""
         set_up, metadata = self.set_up(), self._cluster.metadata
@@ -191,123 +171,55 @@ class RetryTopic:
                 self._set_up = None
             raise
 
+    def state_for(self, job: QueueJob, attempt: NextAttempt) -> RetryState:
+        """What a job's retry records about its origin, its history and its due time."""
+        message, due_ms = job.message, self.now_ms(job) + math.ceil(attempt.pause * 1000)
+        added_ms = -due_ms % next(step for shortest, step in DUE_STEPS_MS if attempt.pause >= shortest)
+        elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms
+        history = attempt.history.attempts, message.deliveries or 1, elapsed_ms, due_ms + added_ms
+        return RetryState(*message[:4], *history, attempt.error[:MAX_ERROR_LENGTH])
 
-class JobRetries:
-    """Lets the failed jobs of one worker wait, in the places that the module's docstring lists."""
-
-    def __init__(self, feed: Any, cluster: Cluster, topic: RetryTopic, clock_ahead_ms: Callable[[], int]) -> None:
-        """`feed` is the worker's `QueueFeed`, and `clock_ahead_ms` is as in its options."""
-        self._feed = feed
-        self._cluster, self._loop = cluster, cluster.loop
-        self.topic = topic
-        self._clock_ahead_ms = clock_ahead_ms
-        self._is_timed = feed.options.retries_are_timed
-        self._released: list[float] = []
-        """A heap of the times at which the jobs that this worker has released are due."""
-        self._warned: set[object] = set()
-        self._loop.background(topic.discover())
-        if self._is_timed:  # a missing permission is then reported at the start, and not in the first outage
-            topic.set_up().then(self._check_set_up)
-
-    def _check_set_up(self, task: Promise[bytes]) -> None:
-        if isinstance(task.error, ClientError) and not task.error.retriable:
-            self._warn_unusable(task.error)
-
-    def restore(self, item: WorkItem) -> None:
-        """Give a record of the retry topic the form and the history of its job."""
-        record = item.record
+    def restore(self, job: QueueJob) -> RetryState | None:
+        """Give a record of this topic the form and the history of its job. None: it is not a retry."""
+        record = job.record
         if (state := RetryState.of(record.headers)) is None:
-            return
-        job = Message(
+            return None
+        original = Message(
             state.topic, state.partition, state.offset, state.timestamp, *record[4:6], job_headers(record.headers)
         )
         counted = state.attempts + counted_deliveries(record)
-        item.job = delivered(job, counted, state.deliveries + (record.deliveries or 1) - counted, True)
-        item.history = state
-        if state.attempts:
-            item.failing_since = self._loop.now - (state.elapsed_ms + self._late_ms(item, state)) / 1000
+        job.message = delivered(original, counted, state.deliveries + (record.deliveries or 1) - counted, True)
+        failing_since = self._loop.now - state.elapsed_ms / 1000 - self._late_s(job, state)
+        job.history = AttemptHistory(counted - 1, failing_since if state.attempts else None)
+        return state
 
-    def _now_ms(self, item: WorkItem) -> int:
-        """The time, which is no earlier than the broker's when it delivered a retry."""
-        now_ms = self._cluster.environment.wall_ms() + self._clock_ahead_ms()
-        return now_ms if item.history is None else max(now_ms, item.record.timestamp)
-
-    def _late_ms(self, item: WorkItem, state: RetryState) -> int:
-        return max(0, self._now_ms(item) - state.due_ms, item.record.timestamp - state.due_ms)
-
-    def postpone(self, item: WorkItem, attempt: NextAttempt) -> None:
-        """Let a job wait whose handler has ended. It counts as running until that is arranged, so a stop waits."""
-        while self._released and self._released[0] <= self._loop.now:
-            heappop(self._released)
-        is_short = attempt.pause <= SHORT_PAUSE_S and len(self._released) < MAX_RELEASED and not self._is_timed
-        if is_short and self._release(item, attempt):
-            return
-        job, due_ms = item.job, self._now_ms(item) + math.ceil(attempt.pause * 1000)
-        added_ms = -due_ms % next(step for shortest, step in DUE_STEPS_MS if attempt.pause >= shortest)
-        due_ms += added_ms
-        history = attempt.attempts, job.deliveries or 1, math.ceil(attempt.elapsed * 1000) + added_ms, due_ms
-        origin = job.topic, job.partition, job.offset, job.timestamp
-        self._schedule_soon(item, RetryState(*origin, *history, attempt.error[:MAX_ERROR_LENGTH]), due_ms, attempt)
-
-    def pass_on(self, item: WorkItem) -> None:
-        """Schedule a retry again, unchanged, for a worker of the group that reads its job's topic."""
-        state = item.history
-        assert state is not None
-        late_s = self._late_ms(item, state) / 1000
-        if late_s >= MAX_PASS_ON_S:
+    def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
+        """When a retry is to come again, unchanged, for a worker of the group that reads its job's topic."""
+        if (late_s := self._late_s(job, state)) >= MAX_PASS_ON_S:
             self._warn(
                 state.topic,
-                f"a retry in {self.topic.name} waits for a worker of its group that reads the topic {state.topic!r}",
+                f"a retry in {self.name} waits for a worker of its group that reads the topic {state.topic!r}",
             )
         pause = min(max(late_s / 4, POLL_S), MAX_PASS_ON_S)
-        unchanged = NextAttempt(pause, state.attempts, 0.0, state.error, counts=False)
-        self._schedule_soon(item, state, self._now_ms(item) + math.ceil(pause * 1000), unchanged)
+        return NextAttempt(RetryReason.POSTPONED, pause, job.history, 0.0, state.error)
 
-    def _schedule_soon(self, item: WorkItem, state: RetryState, due_ms: int, attempt: NextAttempt) -> None:
-        fetcher = self._feed.fetcher
-        if len(fetcher.waiting) < MAX_WAITING:
-            fetcher.waiting.add(item)
-            fetcher.pump_soon()
-        self._loop.background(self._schedule(item, state, due_ms, attempt))
+    def now_ms(self, job: QueueJob) -> int:
+        """The time, which is no earlier than the broker's when it delivered a retry."""
+        now_ms = self._cluster.environment.wall_ms() + self._clock_ahead_ms()
+        return now_ms if job.message is job.record else max(now_ms, job.record.timestamp)
 
-    async def _schedule(self, item: WorkItem, state: RetryState, due_ms: int, attempt: NextAttempt) -> None:
-        feed, due_at = self._feed, self._loop.now + attempt.pause
-        try:
-            await self.topic.schedule(item.job, state, due_ms)
-        except (CancelledByCaller, ClientClosed):
-            raise
-        except ClientError as failed:
-            if feed.delivery_limit or self._is_timed:  # with Kafka, the worker is the usual place
-                self._warn_unusable(failed)
-            attempt = attempt._replace(pause=max(0.0, due_at - self._loop.now))
-            if not self._release(item, attempt):
-                feed.backlog.pause(item)
-                feed.retry(item, attempt.pause)
-        else:
-            feed.backlog.settle(item)
-        feed.pump_soon()
+    def _late_s(self, job: QueueJob, state: RetryState) -> float:
+        return max(0, self.now_ms(job) - state.due_ms) / 1000
 
-    def _release(self, item: WorkItem, attempt: NextAttempt) -> bool:
-        """Let a job wait in its partition. False: the broker would give it up, or count what is no attempt."""
-        has_delivery = counted_deliveries(item.record) < self._feed.delivery_limit
-        if not (has_delivery and attempt.counts and attempt.pause * 1000 <= self._feed.fetcher.delay_max_ms):
-            return False
-        heappush(self._released, self._loop.now + attempt.pause)
-        item.delay = attempt.pause
-        self._feed.backlog.settle(item, finished=False)
-        self._feed.pump_soon()
-        return True
-
-    def _warn_unusable(self, error: ClientError) -> None:
-        if self._feed.stopping:
-            return
+    def warn_unusable(self, error: ClientError) -> None:
+        """Log that jobs cannot wait here, once for each kind of error."""
         if isinstance(error, NotAuthorised) and error.kafka_code == errors.TOPIC_AUTHORIZATION_FAILED:
-            grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.topic.name)
+            grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.name)
             error = NotAuthorised(f"the worker must create, read and write that topic. To allow it, run: {grant}")
         which = "a job" if isinstance(error, RecordTooLarge) else "jobs"
         self._warn(
             type(error),
-            f"{which} cannot wait in {self.topic.name}, so retries wait in their partitions or in the worker, "
+            f"{which} cannot wait in {self.name}, so retries wait in their partitions or in the worker, "
             f"where many of them delay other jobs: {error}",
         )
 

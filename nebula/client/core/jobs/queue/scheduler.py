@@ -9,13 +9,17 @@ until the long jobs have ended, and then waits twice as long, up to `MAX_DRAIN_S
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, Protocol
+from typing import Protocol
 
 from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
 from nebula.client.core.loop import Alarm
+from nebula.client.core.membership.coordinated_group import IdentifiedPartition
+from nebula.client.core.records.building import Message
 from nebula.client.core.shares.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS, LeaderSession
+from nebula.model import Offset
 
 PROBE_S = 0.1
 """The longest wait of a fetch while the worker has jobs, and the interval at which it then asks leaders that had
@@ -35,13 +39,28 @@ DRAIN_S, MAX_DRAIN_S = 5.0, 300.0
 _FETCHED_AT, _CLOSED = attrgetter("fetched_at"), attrgetter("closed")
 
 
+class JobReceiver(Protocol):
+    """The source for which a fetcher works. `nebula.client.core.jobs.queue.source.QueueSource` explains the members."""
+
+    slots: JobSlots
+    is_stopping: bool
+    is_grouping: bool
+
+    @property
+    def ready(self) -> int: ...
+    @property
+    def is_starting(self) -> bool: ...
+    def collect(self) -> None: ...
+    def deliver(self, position: JobPosition, records: list[Message]) -> None: ...
+
+
 class ScheduledFetcher(Protocol):
     """One queue of a worker. `nebula.client.core.jobs.queue.fetcher.JobFetcher` explains the members."""
 
-    feed: Any
+    receiver: JobReceiver
     closed: bool
-    active: dict[Any, Any]
-    waiting: set[Any]
+    active: dict[tuple[IdentifiedPartition, Offset], QueueJob]
+    waiting: set[QueueJob]
     sessions: list[JobSession]
     readable: list[JobSession]
 
@@ -63,9 +82,9 @@ class JobSession(LeaderSession):
         super().__init__()
         self.fetcher = fetcher
         self.leader = leader
-        self.assigned: list[Any] = []
+        self.assigned: list[JobPosition] = []
         """The member's partitions that the leader leads."""
-        self.positions: list[Any] = []
+        self.positions: list[JobPosition] = []
         """Those of them that the next fetch is for."""
         self.requested = 0
         """The jobs that the fetch in flight may bring."""
@@ -166,7 +185,7 @@ class JobScheduler:
         self._alone: JobSession | None = None
         """The session that has asked for a job that must run alone, until that has ended."""
         self._drain_s, self._drain_until = DRAIN_S, math.inf
-        self._long_jobs: set[Hashable] = set()
+        self._long_jobs: set[QueueJob] = set()
         """The jobs that have outlasted the wait before a job that must run alone."""
 
     def pump_soon(self) -> None:
@@ -224,5 +243,5 @@ class JobScheduler:
             session.fetcher.fetch(session, 0, 0.0, WITH_OTHERS)
 
 
-def _jobs_of(fetchers: Sequence[ScheduledFetcher]) -> set[Hashable]:
-    return {item for each in fetchers for item in each.active.values()}
+def _jobs_of(fetchers: Sequence[ScheduledFetcher]) -> set[QueueJob]:
+    return {job for each in fetchers for job in each.active.values()}

@@ -1,0 +1,172 @@
+"""The decisions about a failed attempt: whether the job runs again, when, and where it waits until then.
+
+The functions here are pure. Workers and the `dead_letters` block of a loop use the same ones, and the table in the
+manual is generated from them.
+"""
+
+from __future__ import annotations
+
+import math
+from datetime import timedelta
+from enum import Enum, auto
+from typing import NamedTuple
+
+from nebula.client.core.jobs.dead_letters import error_text
+from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
+from nebula.client.core.values import check_flag, invalid_argument
+from nebula.errors.client import ClientError, DeliveryError
+
+TRIES = 6
+PAUSE_S, MAX_PAUSE_S = 0.5, 30.0
+"""The first pause before another try, and the longest.
+With six tries they add up to 15.5 s: a restart of a database is over sooner."""
+LONG_MAX_PAUSE_S = 300.0
+"""The default of the longest pause with `retry_for`, and so the longest wait of a job after an outage has ended."""
+DETERMINISTIC_ERRORS = ValueError, TypeError, LookupError, ArithmeticError, AttributeError
+"""Errors that usually come again with each try, because something is wrong with the record."""
+MAX_DELAY_S = 86_400
+"""The longest time for which a broker withholds a job."""
+SHORT_PAUSE_S = 10.0
+"""The longest pause for which a job stays in its partition. The default pauses are all shorter."""
+MAX_RELEASED = 200
+"""The jobs that one worker lets wait in their partitions at a time. A partition's window holds 2,000."""
+
+
+class Retry(Exception):
+    """Raise this in a handler of `run`, or in a `dead_letters` block, to have the record tried again after `delay`
+    seconds.
+
+    It counts as a failed attempt, even if `errors` names only other exceptions. So after the last attempt, the record
+    becomes a dead letter. With ``count=False`` it only postpones the record, as often as the handler likes: that uses
+    neither an attempt nor the time of `retry_for`.
+    """
+
+    count = True
+
+    def __init__(self, delay: float | timedelta, *, count: bool = True) -> None:
+        seconds = delay.total_seconds() if isinstance(delay, timedelta) else delay
+        if not isinstance(seconds, int | float) or not 0 <= seconds <= MAX_DELAY_S:
+            raise invalid_argument("delay", delay, f"from 0 to {MAX_DELAY_S} seconds")
+        super().__init__(seconds)
+        self.delay, self.count = float(seconds), check_flag("count", count)
+
+
+class RetryRules(NamedTuple):
+    """A program's arguments about retries."""
+
+    errors: tuple[type[Exception], ...] = (Exception,)
+    """The errors that lead to another attempt or a dead letter. All others are raised."""
+    tries: int | None = None
+    pause: float = PAUSE_S
+    """Seconds before the second try; doubled before each further one."""
+    retry_for: float | None = None
+    """Seconds after a record's first failure at which it gets its last attempt."""
+    max_pause: float | None = None
+
+
+class FailedAttempt(NamedTuple):
+    """An attempt that has raised an error, and what its worker knows about the circumstances."""
+
+    error: Exception
+    is_outage: bool = False
+    """Whether the worker's own cluster was unavailable, which says nothing about the job."""
+    now: float = 0.0
+    random: float = 0.0
+    """A number in [0, 1), for the jitter."""
+    delivery_limit: int = 0
+    """A queue's limit, which applies unless the program has set its own; 0 if there is none."""
+
+
+class NoRetry(Enum):
+    """What follows a failed attempt instead of another one."""
+
+    DEAD_LETTER = auto()
+    RAISE = auto()
+    """The job stays unfinished, and the error ends the worker or the loop."""
+
+
+def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) -> NextAttempt | NoRetry:
+    """Decide what follows a failed attempt. `history` has the attempts before it."""
+    error, since = failed.error, history.failing_since
+    elapsed = 0.0 if since is None else failed.now - since
+    if failed.is_outage:
+        history = history._replace(outages=history.outages + 1)
+        pause = _doubled(rules.pause, history.outages, MAX_PAUSE_S)
+        return NextAttempt(RetryReason.OUTAGE, pause, history, elapsed + pause, error_text(error))
+    if not (isinstance(error, rules.errors) or (isinstance(error, Retry) and rules.errors)):
+        return NoRetry.RAISE
+    if isinstance(error, Retry) and not error.count:
+        history = history._replace(failing_since=None if since is None else since + error.delay)
+        return NextAttempt(RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error))
+    history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
+    time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
+    if time_left <= 0 or history.attempts >= _max_attempts(rules, failed):
+        return NoRetry.DEAD_LETTER
+    pause = error.delay if isinstance(error, Retry) else min(time_left, _pause(rules, history.attempts, failed.random))
+    return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
+
+
+def _max_attempts(rules: RetryRules, failed: FailedAttempt) -> float:
+    if rules.tries is not None:
+        return rules.tries
+    if isinstance(failed.error, DETERMINISTIC_ERRORS):
+        return 1
+    return min(TRIES, failed.delivery_limit or TRIES) if rules.retry_for is None else math.inf
+
+
+def _pause(rules: RetryRules, attempts: int, random: float) -> float:
+    """Seconds to wait after so many failed attempts."""
+    if rules.retry_for is None and rules.max_pause is None:
+        return _doubled(rules.pause, attempts, max(rules.pause, MAX_PAUSE_S))
+    longest = max(rules.pause, LONG_MAX_PAUSE_S) if rules.max_pause is None else rules.max_pause
+    return _doubled(rules.pause, attempts, longest) * (1 - random / 2)
+
+
+def _doubled(first: float, attempts: int, longest: float) -> float:
+    return float(min(longest, first * 2.0 ** min(attempts - 1, 64)))
+
+
+def is_transient(error: Exception) -> bool:
+    """Whether an error is a client's, and the same call may succeed later."""
+    return isinstance(error, DeliveryError) or (isinstance(error, ClientError) and error.retriable)
+
+
+class WaitingPlace(Enum):
+    """Where a job waits for its next attempt."""
+
+    WORKER = auto()
+    """In the worker's memory. After a stop or a crash, the next worker starts it at once."""
+    COMMIT = auto()
+    """In the worker too, but its group's commit tells the next worker its history and its due time."""
+    PARTITION = auto()
+    """In its queue's partition, released with a delay. That is the cheapest place in the broker, but it uses one of the
+    group's deliveries and a place in the partition's window, and does not record when the job first failed."""
+    RETRY_TOPIC = auto()
+    """In its queue's retry topic, as a schedule."""
+
+
+class QueueLimits(NamedTuple):
+    """What a queue can do for one of its failed jobs at present."""
+
+    has_delivery: bool
+    """Whether the broker would deliver the job again if it were released."""
+    max_delay: float
+    released: int
+    """The worker's other jobs that wait in their partitions."""
+    has_retry_topic: bool
+    """False once the retry topic has refused the job."""
+
+
+def choose_wait(rules: RetryRules, attempt: NextAttempt, queue: QueueLimits | None) -> WaitingPlace:
+    """Decide where a job waits for its next attempt. `queue` is None in a consumer group."""
+    if attempt.reason is RetryReason.OUTAGE:
+        return WaitingPlace.WORKER
+    has_failed = attempt.reason is RetryReason.FAILURE
+    if queue is None:
+        # Workers of 0.5.0 do not understand such a commit. They have none of these options.
+        return WaitingPlace.COMMIT if rules.retry_for or rules.max_pause or not has_failed else WaitingPlace.WORKER
+    can_release = has_failed and queue.has_delivery and attempt.pause <= queue.max_delay
+    if not queue.has_retry_topic:
+        return WaitingPlace.PARTITION if can_release else WaitingPlace.WORKER
+    is_short = attempt.pause <= SHORT_PAUSE_S and queue.released < MAX_RELEASED and rules.retry_for is None
+    return WaitingPlace.PARTITION if can_release and is_short else WaitingPlace.RETRY_TOPIC

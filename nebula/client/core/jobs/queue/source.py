@@ -1,0 +1,263 @@
+"""The `JobSource` of a queue: it holds no more jobs than its worker wants, and lets failed ones wait in the broker."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Container
+from heapq import heappop, heappush
+from operator import attrgetter, countOf
+
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.jobs.job import (
+    FINISHED,
+    RUNNING,
+    SETTLED,
+    AttemptHistory,
+    FetchedJob,
+    JobOutcome,
+    JobState,
+    NextAttempt,
+)
+from nebula.client.core.jobs.policy import QueueLimits, WaitingPlace, choose_wait
+from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
+from nebula.client.core.jobs.queue.fetcher import JobConsumer
+from nebula.client.core.jobs.queue.order import OrderedSlots
+from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
+from nebula.client.core.jobs.queue.retry_topic import RetryTopic
+from nebula.client.core.jobs.queue.scheduler import JobScheduler, JobSlots
+from nebula.client.core.jobs.source import BUSY_TICK_S, RANK_STEP, BufferedSource, SourceOptions
+from nebula.client.core.loop import Promise
+from nebula.client.core.membership.coordinated_group import IdentifiedPartition
+from nebula.client.core.producing.producer import Publisher
+from nebula.client.core.records.building import Message, counted_deliveries
+from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
+from nebula.records.retries import RetryState
+
+QUIET_TICK_S = 2.0
+"""Seconds between the checks of an idle source that has no `stop` event and no timeout to watch."""
+HANDOVER_S = 0.001
+"""The longest time for which the next fetch waits until handlers have taken the new jobs. Short jobs have ended by
+then, so one request serves all handlers. Otherwise they would stay in two groups that take turns."""
+PREFETCH_TICK_S = 0.005
+"""Seconds between the checks of a source with prefetched jobs, so that it fetches more before they run out."""
+MAX_WAITING = 1000
+"""The failed jobs that a worker may have besides those for its handlers."""
+_OUTCOME = attrgetter("outcome")
+
+
+class QueueSource(BufferedSource[IdentifiedPartition]):
+    """The jobs of a share group's member."""
+
+    consumer: JobConsumer
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        consumer: JobConsumer,
+        options: SourceOptions,
+        scheduler: JobScheduler,
+        publisher: Publisher,
+    ) -> None:
+        super().__init__(cluster, consumer, options)
+        self.fetcher = consumer.jobs
+        self.slots = options.slots or (
+            JobSlots(self._capacity) if options.ranks is None else OrderedSlots(self._capacity, options.ranks)
+        )
+        self.slots.prefetches |= options.prefetch > 0
+        self._window = PrefetchWindow(options.prefetch, self.backlog) if options.prefetch else None
+        self.is_grouping = False
+        """Whether fetches and acknowledgements wait until more jobs have finished."""
+        self._handed_over_by = -math.inf
+        self._relocked: set[QueueJob] = set()
+        """The jobs that were delivered again while they were here. Another worker may have run them meanwhile."""
+        self._released: list[float] = []
+        """A heap of the times at which the jobs that wait in their partitions are due."""
+        self.on_delivery: Callable[[list[QueueJob]], object] | None = None
+        """Called with the jobs of each fetch."""
+        if options.must_stop is None and options.idle_timeout is None:
+            self._idle_tick_s = QUIET_TICK_S
+        self.fetcher.attach(self, scheduler)
+        self._retry_topic = RetryTopic(cluster, publisher, consumer, options.clock_ahead_ms)
+        if options.rules is not None:
+            self._loop.background(self._retry_topic.discover())
+            if options.rules.retry_for is not None:  # report a missing permission now, and not in the first outage
+                self._retry_topic.set_up().then(self._check_set_up)
+
+    @property
+    def delivery_limit(self) -> int:
+        return self.fetcher.delivery_limit if self.fetcher.delay_max_ms else 0
+
+    def start(self, job: QueueJob, now: float) -> bool:
+        """Begin an attempt if the job's lock has lasted since its delivery."""
+        if job.state is SETTLED or job in self._relocked or not self.fetcher.is_locked(job, now):
+            return False
+        job.state = RUNNING
+        return True
+
+    # Fetched jobs.
+
+    def _capacity(self) -> int:
+        if self.is_grouping:
+            return 0
+        return self._free_handlers() + (self._window.size + self._window.expected_starts if self._window else 0)
+
+    def _free_handlers(self) -> int:
+        """The handlers without a job; negative if jobs wait."""
+        return self.options.concurrency - len(self.fetcher.active) + len(self.fetcher.waiting)
+
+    def deliver(self, position: JobPosition, records: list[Message]) -> None:
+        """Add fetched jobs to the backlog, and return those to the queue for which the worker has no place.
+        A job that comes again while it is still here, as after a change of leader, is not started twice."""
+        active, identity, jobs = self.fetcher.active, position.identity, []
+        wanted = len(records)
+        if self.is_stopping:
+            wanted = 0
+        elif self.options.slots is None and self.fetcher.can_return_jobs:
+            wanted = max(0, self._free_handlers() + self.options.prefetch)
+        for record in records:
+            if (
+                known := active.setdefault((identity, record.offset), job := FetchedJob(record, identity, None))
+            ) is job:
+                jobs.append(job)
+            else:
+                self._relocked.add(known)
+        self.slots.note_jobs()
+        if self._window is not None:
+            self._window.note_delivery(len(jobs) > wanted, self._loop.now)
+        self._admit(position, jobs[:wanted])
+        if len(jobs) > wanted:
+            self.backlog.return_unstarted(jobs[wanted:])
+        self.collect()
+        self._handed_over_by = self._loop.now + HANDOVER_S if self._free_handlers() > 0 else -math.inf
+        if self.on_delivery is not None:
+            self.on_delivery(jobs)
+
+    def _admit(self, position: JobPosition, jobs: list[QueueJob]) -> None:
+        """Give jobs their rank and their history, and add them to the backlog."""
+        if self.options.ranks is not None:
+            for job in jobs:
+                job.number = self.options.ranks.get(position.tp.topic, 0) * RANK_STEP
+        if position.redelivered and self.delivery_limit:
+            for job in jobs:
+                job.history = AttemptHistory(counted_deliveries(job.record) - 1)
+        if position.tp.topic == self._retry_topic.name and self.options.rules is not None:
+            jobs = [job for job in jobs if self._restore(job)]
+        self.backlog.add(jobs)
+
+    def _restore(self, job: QueueJob) -> bool:
+        """Restore a job from its retry. False: only other workers of the group read its topic, so it is passed on."""
+        topic = self._retry_topic
+        if (state := topic.restore(job)) is None or state.topic in self.consumer.membership.topics:
+            return True
+        self.backlog.add_taken(job)
+        job.move(JobState.RESCHEDULING)
+        attempt = topic.pass_on(job, state)
+        self._store_retry(job, attempt, state, topic.now_ms(job) + math.ceil(attempt.pause * 1000))
+        return False
+
+    def return_untaken(self, jobs: Container[QueueJob]) -> bool:
+        """Return those of some jobs to the queue that nobody has taken. False: there are none."""
+        if ready := self.backlog.ready:
+            self.backlog.drop(jobs.__contains__)
+        return self.backlog.ready < ready
+
+    def _has_fetched(self) -> bool:
+        return self.fetcher.has_sessions and (self.options.rules is None or self._retry_topic.is_checked)
+
+    def _fill(self) -> bool:
+        fetcher, now = self.fetcher, self._loop.now
+        self.consumer.raise_errors()
+        if self._window is not None:
+            self._window.drop_overdue(fetcher.active.values(), now)
+            self.collect()
+        if self._window is not None and self._window.size:
+            self.is_grouping = self._window.may_delay_requests(now)
+        else:
+            self.is_grouping = now < self._handed_over_by and self.backlog.ready > 0
+        if self.is_grouping and now < self._handed_over_by:
+            self._tick.by(self._handed_over_by)
+        fetcher.pump_soon()
+        return bool(fetcher.active)
+
+    def _busy_tick_s(self) -> float:
+        return PREFETCH_TICK_S if self._window is not None and self.backlog.ready else BUSY_TICK_S
+
+    # Settled jobs.
+
+    def collect(self) -> None:
+        settled, fetcher, finished = self.backlog.settled, self.fetcher, 0
+        if settled:
+            jobs = [settled.popleft() for _ in range(len(settled))]
+            for job in jobs:
+                del fetcher.active[job.partition, job.record.offset]
+            if fetcher.waiting or self._relocked:
+                fetcher.waiting.difference_update(jobs)
+                self._relocked.difference_update(jobs)
+            fetcher.settle(jobs)
+            finished = countOf(map(_OUTCOME, jobs), FINISHED)
+        if self._window is not None and fetcher.can_return_jobs:
+            self._window.note_finished(finished, self._loop.now)
+
+    def _interrupt(self, jobs: list[QueueJob]) -> None:
+        self.fetcher.settle(jobs)
+
+    # Failed jobs.
+
+    def _reschedule(self, job: QueueJob, attempt: NextAttempt, has_retry_topic: bool = True) -> None:
+        assert self.options.rules is not None
+        while self._released and self._released[0] <= self._loop.now:
+            heappop(self._released)
+        has_delivery = counted_deliveries(job.record) < self.delivery_limit
+        limits = QueueLimits(has_delivery, self.fetcher.delay_max_ms / 1000, len(self._released), has_retry_topic)
+        match choose_wait(self.options.rules, attempt, limits):
+            case WaitingPlace.PARTITION:
+                heappush(self._released, self._loop.now + attempt.pause)
+                job.delay = attempt.pause
+                self.backlog.settle(job, JobOutcome.RELEASED)
+                self.pump_soon()
+            case WaitingPlace.RETRY_TOPIC:
+                state = self._retry_topic.state_for(job, attempt)
+                self._store_retry(job, attempt, state, state.due_ms)
+            case _:  # the fetcher renews its lock
+                self.backlog.pause(job)
+                self._resume_after(job, attempt.pause)
+
+    def _store_retry(self, job: QueueJob, attempt: NextAttempt, state: RetryState, due_ms: int) -> None:
+        """Finish a job once its retry is stored. If that fails, it waits in another place."""
+
+        async def store(due_at: float) -> None:
+            try:
+                await self._retry_topic.schedule(job.message, state, due_ms)
+            except (CancelledByCaller, ClientClosed):
+                raise
+            except ClientError as failed:
+                self._warn_unusable(failed)
+                self._reschedule(job, attempt._replace(pause=max(0.0, due_at - self._loop.now)), has_retry_topic=False)
+            else:
+                self.backlog.settle(job, FINISHED)
+            self.pump_soon()
+
+        self._free_handler_of(job)
+        self._loop.background(store(self._loop.now + attempt.pause))
+
+    def _free_handler_of(self, job: QueueJob) -> None:
+        """Fetch another job while this one waits in the worker."""
+        if len(self.fetcher.waiting) < MAX_WAITING:
+            self.fetcher.waiting.add(job)
+            self.fetcher.pump_soon()
+
+    def _resume(self, job: QueueJob) -> None:
+        self.fetcher.waiting.discard(job)
+        if job.message.topic not in self.consumer.membership.topics:  # it could not be passed on
+            self.backlog.drop(lambda each: each is job)
+        super()._resume(job)
+
+    def _check_set_up(self, task: Promise[bytes]) -> None:
+        if isinstance(task.error, ClientError) and not task.error.retriable:
+            self._warn_unusable(task.error)
+
+    def _warn_unusable(self, error: ClientError) -> None:
+        """With Kafka, the worker is the usual place for a short retry, so that is no reason for a warning."""
+        is_timed = self.options.rules is not None and self.options.rules.retry_for is not None
+        if (self.delivery_limit or is_timed) and not self.is_stopping:
+            self._retry_topic.warn_unusable(error)

@@ -1,0 +1,107 @@
+"""Publishes the dead letters of workers and of the `dead_letters` block, and ends a failed attempt of that block."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from nebula.client.administering import Administration
+from nebula.client.checked_calls import checked
+from nebula.client.core.administration.letter_topics import create_letter_topic
+from nebula.client.core.client import Core
+from nebula.client.core.jobs.dead_letters import LetterRoute, without_traceback
+from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
+from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide, is_transient
+from nebula.client.core.membership.coordinated_group import CoordinatedGroupConsumer
+from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.producing.transactions import TransactionPhase
+from nebula.client.core.records.building import Message, size_of
+from nebula.client.serialization.methods import SchemaMethods
+from nebula.client.workers.letter_hook import PassingLetter
+from nebula.errors.client import ClientError, InvalidArgument, NoSuchTopic, RecordTooLarge
+
+BATCH_BYTES, DEFAULT_MAX_MESSAGE_BYTES = 100, 1 << 20
+"""The space for a batch's own header, and the default limit on its size."""
+
+
+def end_failed_block(
+    core: Core, rules: RetryRules, route: LetterRoute, record: Message, error: Exception
+) -> float | dict[str, Any] | None:
+    """End the attempt of a loop whose `dead_letters` block has raised an error.
+
+    Returns the seconds to wait before the next record, which may be the same, or the `publish` arguments of its dead
+    letter, or None if the error should be raised.
+    """
+    consumer, position = core.reader_of(record)
+    decision = decide(rules, AttemptHistory(0 if position is None else position.tries), FailedAttempt(error))
+    transactions = core.producer.transactions
+    if decision is NoRetry.RAISE or is_transient(error):  # a loop does not wait for a cluster
+        return None
+    if transactions is not None and transactions.phase is not TransactionPhase.OPEN:
+        return None  # the dead letter would be outside any transaction
+    group = consumer.coordinator.group if isinstance(consumer, GroupConsumer) else None
+    by_pattern = isinstance(consumer, CoordinatedGroupConsumer) and record.topic not in consumer.membership.topics
+    if group is not None and by_pattern and route.is_own_letter(record, group):
+        return 0.0  # another letter would match the pattern too, without end
+    if isinstance(decision, NextAttempt) and position is not None and transactions is None:
+        position.tries, position.again, position.handed = decision.history.attempts, True, position.handed - 1
+        if decision.reason is RetryReason.FAILURE:
+            core.cluster.environment.warn(route.notice(record, error, decision.pause))
+        return decision.pause
+    if consumer is not None and position is None and (rules.tries or 1) > 1:
+        core.cluster.environment.warn(
+            f"tries={rules.tries} has no effect on a record from poll. For retries, use a loop or client.run"
+        )
+    return route.letter(record, error, group)
+
+
+class LetterMethods(SchemaMethods):
+    """The part of `nebula.client.base.BaseClient` that publishes dead letters."""
+
+    async def _publish_letter(self, letter: dict[str, Any], source: str) -> None:
+        """Publish a dead letter, without its traceback if that does not fit. A refusal would abort a transaction, so it
+        is avoided.
+        """
+        if self._host.core.settings.acks == 0:
+            raise InvalidArgument(
+                "with acks=0, a refused dead letter would be lost: use dead_letters on a client without it"
+            )
+        if self._host.core.producer.transactions is not None and not await self._fits(letter):
+            letter = without_traceback(letter)
+        try:
+            await self._publish_unchanged(letter, source)
+        except RecordTooLarge:
+            if self._host.core.producer.transactions is not None:
+                raise
+            await self._publish_unchanged(without_traceback(letter), source)
+
+    async def _fits(self, letter: dict[str, Any]) -> bool:
+        """Whether a dead letter is known to fit its topic. A missing topic is taken to get the usual limit."""
+        size = size_of(letter["key"], letter["value"], letter["headers"]) + BATCH_BYTES
+        try:
+            limit = (await checked(Administration).topic_configs(self, letter["topic"])).get("max.message.bytes")
+            return size <= (DEFAULT_MAX_MESSAGE_BYTES if limit is None else int(limit.value))
+        except ClientError as failed:
+            return isinstance(failed, NoSuchTopic) and size <= DEFAULT_MAX_MESSAGE_BYTES
+
+    async def _publish_unchanged(self, letter: dict[str, Any], source: str) -> None:
+        """A subclass's `publish` may encode values, and a dead letter's are encoded already."""
+        store = partial(self._store_letter, source)
+        await PassingLetter(letter, store).pass_through(checked(self).publish, self._host.blocks)
+
+    async def _store_letter(self, source: str, topic: str, *record: Any) -> Any:
+        """Publish a dead letter of `source`. A missing topic is created first, because the broker's defaults would let
+        the letter expire."""
+        core = self._host.core
+
+        async def create(deadline: float) -> None:
+            if await core.cluster.missing_topics([topic], deadline):
+                await create_letter_topic(core.admin, topic, [source], deadline)
+
+        if not core.cluster.metadata.partitions(topic):
+            try:
+                await checked(self)._ask(create, None)
+            except ClientError as failed:  # publishing gives the reason for a refusal
+                if is_transient(failed):
+                    raise
+        return await checked(self)._publish_traced(topic, *record)

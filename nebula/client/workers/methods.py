@@ -1,0 +1,177 @@
+"""The public methods that run workers. They check their arguments, and run a `HandlerPool`."""
+
+from __future__ import annotations
+
+import inspect
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from types import UnionType
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+
+from nebula.client.checked_calls import Duration, NonNegativeSpan, TopicOrder, WorkerOrder, call, checked
+from nebula.client.core.arguments import suggest_argument
+from nebula.client.core.client import Consume
+from nebula.client.core.jobs.dead_letters import LetterRoute
+from nebula.client.core.jobs.policy import PAUSE_S, RetryRules
+from nebula.client.core.jobs.source import SourceOptions
+from nebula.client.core.membership.coordinated_group import is_pattern
+from nebula.client.core.records.building import Message
+from nebula.client.core.settings import AtLeastOne, AtLeastZero
+from nebula.client.core.values import invalid_argument
+from nebula.client.options import OF_CLIENT, ConsumeArguments, error_types, reading
+from nebula.client.serialization.methods import SchemaMethods
+from nebula.client.workers.handler import AttemptHook, Handler
+from nebula.client.workers.letters import LetterMethods
+from nebula.client.workers.pool import HandlerPool, PoolOptions
+from nebula.errors.client import InvalidArgument
+from nebula.model import RESERVED_TOPIC_NAMES, TOPIC_NAME
+
+if TYPE_CHECKING:
+    from nebula.client.core.consuming.starts import Where
+
+T = TypeVar("T")
+BUFFER = 10_000
+"""The default maximum of a worker's unfinished records."""
+STOP_TIMEOUT_S = 25.0
+"""The default time for which a stop waits for running handlers. Kubernetes kills a process after 30 s."""
+
+
+def _check_names(more: Iterable[str]) -> None:
+    """:raises TypeError: `run` has no argument of one of these names. The message suggests a correction."""
+    for name in more:
+        if name not in ConsumeArguments.__optional_keys__:
+            own = inspect.signature(checked(WorkerMethods).run).parameters.values()
+            names = [*(each.name for each in own if each.kind is each.KEYWORD_ONLY), *ConsumeArguments.__annotations__]
+            raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, names, OF_CLIENT)}")
+
+
+def _event_of(deferred: Any) -> threading.Event:
+    """An event that is set when a Deferred fires or fails. The Deferred keeps its result."""
+    fired = threading.Event()
+
+    def set_event(result: object) -> object:
+        fired.set()
+        return result
+
+    deferred.addBoth(set_event)
+    return fired
+
+
+def source_options(given: Consume, options: SourceOptions, stop: Any) -> SourceOptions:
+    """Validate how the arguments of `run` fit together, and complete the options."""
+    order = options.order
+    if not given.auto_commit:
+        raise invalid_argument(
+            "auto_commit", False, "omitted: a worker commits the records that its handler has finished"
+        )
+    if callable(getattr(stop, "addBoth", None)):
+        stop = _event_of(stop)
+    if stop is not None and not callable(getattr(stop, "is_set", None)):
+        raise invalid_argument("stop", stop, "a threading.Event, an asyncio.Event or a Deferred")
+    if given.protocol == "share" and order not in ("auto", None):
+        raise InvalidArgument("a queue keeps no order: omit order, or use a consumer group")
+    if options.prefetch and given.protocol != "share":
+        raise InvalidArgument("prefetch is for queues: add protocol='share', or omit it and set buffer")
+    if order == "auto":
+        order = None if given.protocol == "share" else "key"
+    return options._replace(order=order, must_stop=None if stop is None else stop.is_set)
+
+
+def topic_ranks(topics: Sequence[str], topic_order: str) -> dict[str, int] | None:
+    """Each topic's place in a strict order; None without one."""
+    if topic_order != "strict":
+        return None
+    if any(map(is_pattern, topics)):
+        raise invalid_argument("topic", topics, "names without patterns, for topic_order='strict'")
+    return {name: rank for rank, name in enumerate(dict.fromkeys(topics))}
+
+
+def letter_route(topic: str | None, topics: Sequence[str]) -> LetterRoute:
+    """Validate the dead letter topic of a worker that reads `topics`."""
+    if topic in topics:
+        raise invalid_argument("dead_letter_topic", topic, "a topic that this worker does not read")
+    if topic is not None and (topic in RESERVED_TOPIC_NAMES or not TOPIC_NAME.fullmatch(topic)):
+        raise invalid_argument("dead_letter_topic", topic, "a topic's name: letters, digits, '.', '_' and '-'")
+    return LetterRoute(topic)
+
+
+class WorkerMethods(LetterMethods):
+    """The part of `nebula.client.base.BaseClient` that runs handlers."""
+
+    _clock_ahead_ms = 0
+    """How far a test has advanced the broker's clock. A relative due time counts from that clock."""
+
+    @call
+    async def run(
+        self,
+        handler: Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object],
+        topic: str | Sequence[str],
+        *,
+        group: str,
+        concurrency: AtLeastOne = 1,
+        order: WorkerOrder | None = "auto",
+        topic_order: TopicOrder = "any",
+        into: type[T] | UnionType | None = None,
+        offset: Where = "earliest",
+        errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        tries: AtLeastOne | None = None,
+        retry_for: Duration | None = None,
+        pause: NonNegativeSpan = PAUSE_S,
+        max_pause: Duration | None = None,
+        dead_letter_topic: str | None = None,
+        buffer: AtLeastOne = BUFFER,
+        prefetch: AtLeastZero = 0,
+        stop: Any = None,
+        stop_timeout: NonNegativeSpan = STOP_TIMEOUT_S,
+        timeout: NonNegativeSpan | None = None,
+        time_limit: Duration | None = None,
+        around_attempt: AttemptHook | None = None,
+        **more: Unpack[ConsumeArguments],
+    ) -> None:
+        """Call a handler for each record of a consumer group or, with ``protocol="share"``, for each job of a queue,
+        until it is stopped.
+
+        ::
+
+            client.run(bill, "orders", group="billing", concurrency=32, into=Order, retry_for=timedelta(hours=6))
+
+        A record is committed when its handler has returned. If the handler raises, the record is retried and then
+        dead-lettered, by the rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait
+        for the running handlers.
+
+        :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The
+            blocking client calls it in threads, and the other two await it. All wait for a future that it returns.
+        :param concurrency: the maximum number of handlers that run at the same time.
+        :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
+            "auto" is "key" in a consumer group, and None in a queue.
+        :param topic_order: with "strict", a topic's records start only while the topics before it have none.
+        :param into: the class of the values, as for `decode`.
+        :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
+        :param tries: the number of attempts, whatever the error.
+        :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
+        :param pause: seconds before the second attempt; doubled before each further one.
+        :param max_pause: the longest pause; by default 30 s, or five minutes with `retry_for`. With either argument,
+            each pause is shortened by a random part of up to half.
+        :param dead_letter_topic: by default the record's topic plus "-dead".
+        :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
+        :param prefetch: the maximum number of a queue's jobs that are fetched ahead. Each waits for up to a second.
+        :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
+        :param stop_timeout: the maximum seconds that a stop waits for running handlers.
+        :param timeout: stop after this many seconds without a record; None: never.
+        :param time_limit: the seconds after which an attempt fails with TimeoutError. A task is cancelled; a thread
+            runs on, and is replaced.
+        :param around_attempt: takes a record, and returns the context manager in which its attempt runs.
+        :param more: as for `consume`: protocol, assignors, instance, reset …
+        """
+        _check_names(more)
+        host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
+        rules = RetryRules(error_types(errors), tries, checked(pause), checked(retry_for), checked(max_pause))
+        if retry_for is not None and not pause:
+            raise invalid_argument("pause", 0, "more than 0 with retry_for, or the pauses would never grow")
+        options = SourceOptions(concurrency, order, buffer, checked(stop_timeout), checked(timeout), prefetch=prefetch)
+        options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
+        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host, around_attempt)
+        attempts = PoolOptions(rules, letter_route(dead_letter_topic, topic), checked(time_limit))
+        pool = HandlerPool(host, decoding, attempts, self._publish_letter, host.tracer(group))
+        await pool.run(topic, given, source_options(given, options, stop))
