@@ -14,7 +14,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.levels import FIFTH, SEVENTH, SIXTH
+from nebula.levels import EIGHTH, FIFTH, SEVENTH, SIXTH
 from tests.support import ROOT
 from tests.support.tiers import in_tier
 from tests.system.upgrades.releases import RELEASES, Release
@@ -23,7 +23,13 @@ TIER = "full"
 ALSO_TESTS = ("client",)
 
 SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assigned|test_group|transactor) ", re.M)
+INTERNAL_JOBS = "it drives the internal classes of a worker; the checkout has the same test for today's"
 FAILING = {
+    (EIGHTH, "test_backlog.BacklogTests"): INTERNAL_JOBS,
+    (EIGHTH, "test_job_acknowledgements.ConfirmationTests"): INTERNAL_JOBS,
+    (EIGHTH, "test_job_acknowledgements.LockTests"): INTERNAL_JOBS,
+    (EIGHTH, "test_job_acknowledgements.SeveralLeaderTests"): INTERNAL_JOBS,
+    (EIGHTH, "test_retries.PauseTests"): INTERNAL_JOBS,
     (SEVENTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (
         SEVENTH,
@@ -39,7 +45,7 @@ FAILING = {
     (FIFTH, "test_arguments"): "the module imports an internal class",
     (FIFTH, "test_errors"): "the module imports the generator of a reference page",
 }
-"""The tests that fail, by the level of their release, and why no program is harmed."""
+"""The tests, classes or modules that fail, by the level of their release, and why no program is harmed."""
 
 
 class ReleasedTests(SynchronousTestCase):
@@ -60,7 +66,9 @@ class ReleasedTests(SynchronousTestCase):
         )
         problems = done.stdout.partition("\n=====")[2]
         failed = {name.removeprefix("tests.client.") for name in re.findall(r"^tests\.client\.\S+$", problems, re.M)}
-        self.assertEqual(failed, {name for level, name in FAILING if level == release.level}, problems[-20000:])
+        expected = {name for level, name in FAILING if level == release.level}
+        failed = {its_class if (its_class := name.rpartition(".")[0]) in expected else name for name in failed}
+        self.assertEqual(failed, expected, problems[-20000:])
         passed = re.search(r"successes=(\d+)", done.stdout)
         self.assertGreater(int(passed[1]) if passed else 0, 80, done.stdout[-3000:] + done.stderr[-3000:])
 

@@ -115,14 +115,14 @@ class Backlog(Generic[PartitionT]):
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome) -> None:
         """A taken job leaves the backlog, and the next one of its key becomes ready."""
         assert job in self._taken, f"a job that is {job.state.name} cannot be settled"
-        if job.key is None and outcome is FINISHED:
-            job.state, job.outcome = SETTLED, outcome
-            self.settled.append(job)
-        elif job.key is None:
-            self._leave(job, outcome)
-        else:
+        if job.key is not None:
             with self._lock:
                 self._leave(job, outcome)
+        elif outcome is FINISHED:
+            job.state, job.outcome = SETTLED, outcome
+            self.settled.append(job)
+        else:
+            self._leave(job, outcome)
         self._taken.remove(job)  # last, because a stop collects the settled jobs as soon as none is taken
 
     def pause(self, job: FetchedJob[PartitionT]) -> None:
