@@ -15,6 +15,7 @@ from typing import Any, ClassVar
 
 from twisted.internet.defer import Deferred
 
+from nebula.client.core.jobs.job import JobOutcome
 from nebula.errors.client import ClientError
 from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.cluster import SimulatedCluster
@@ -228,7 +229,7 @@ class CeleryWorker(JobWorker):
         while self._running:
             await self.pause(0.05)
         for reader, item in self._reserved:
-            reader.settle(item, "return")
+            reader.settle(item, JobOutcome.RETURNED)
         for reader in self._readers:
             await host.run(reader.ended, 60.0)
 
@@ -238,7 +239,6 @@ class CeleryWorker(JobWorker):
     def _drain(self) -> None:
         for reader in sorted(self._readers, key=lambda each: each.rank):
             if not self.stopping and (item := reader.take()):
-                item.started = False
                 self._readers.append(self._readers.pop(self._readers.index(reader)))
                 self._reserved.append((reader, item))
                 self._unacknowledged += 1
@@ -250,24 +250,24 @@ class CeleryWorker(JobWorker):
                 self._running += 1
                 Deferred.fromCoroutine(self._live(self._execute(reader, item)))
             else:
-                self._settle(reader, item, "return")
+                self._settle(reader, item, JobOutcome.RETURNED)
 
     async def _execute(self, reader: Any, item: Any) -> None:
         if not self.acks_late:
-            self._settle(reader, item, "accept")
-        how = "accept"
+            self._settle(reader, item, JobOutcome.FINISHED)
+        outcome = JobOutcome.FINISHED
         try:
             await self.handle(item.record)
         except JobFailed:
-            how = "requeue"
+            outcome = JobOutcome.RELEASED
         if self.acks_late:
-            self._settle(reader, item, how)
+            self._settle(reader, item, outcome)
         self._running -= 1
         self._wake()
 
-    def _settle(self, reader: Any, item: Any, how: Any) -> None:
+    def _settle(self, reader: Any, item: Any, outcome: JobOutcome) -> None:
         self._unacknowledged -= 1
-        reader.settle(item, how)
+        reader.settle(item, outcome)
         self._wake()
 
 
