@@ -26,6 +26,7 @@ from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import Job, JobRunner
+from nebula.broker.process.turns import SlicedQueue
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.group_configs import in_effect
@@ -547,6 +548,7 @@ class GroupShards(Shards[GroupShard]):
         self._alarms: list[tuple[float, int, AnyGroup]] = []
         """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
         self._serial = 0
+        self._ticking = SlicedQueue(clock)
         self.sweeps = Sweeps(settings.sweep_s, self.now())
         self.states = states
 
@@ -570,10 +572,13 @@ class GroupShards(Shards[GroupShard]):
     def tick(self) -> None:
         """Run the timers of the groups that are due."""
         super().tick()
-        now = self.now()
-        while self._alarms and self._alarms[0][0] <= now:
-            heapq.heappop(self._alarms)[2].tick(now)
-        self.sweeps.tick(now, self.all)
+        if self._alarms and not self._ticking:
+            self._ticking.visit(self._take_due(), lambda group: group.tick(self.now()))
+        self.sweeps.tick(self.now(), self.all)
+
+    def _take_due(self) -> Iterator[AnyGroup]:
+        while self._alarms and self._alarms[0][0] <= self.now():
+            yield heapq.heappop(self._alarms)[2]
 
     def _rebalanced(self, row: Rebalance) -> None:
         if row.over is None:

@@ -26,7 +26,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.revocations import GrantScope, Revocations
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import at_turn_end
+from nebula.broker.process.turns import SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.replicas.replicas import Replicas
@@ -97,6 +97,7 @@ class ClientSockets:
         self._fetches = fetches
         self._fast_path = fast_path
         self._attached: dict[RespondingConnection, AttachedClient] = {}
+        self._ticking = SlicedQueue(reactor)
         self._ready: dict[RespondingConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:
@@ -193,21 +194,26 @@ class ClientSockets:
 
     def tick(self) -> None:
         """Record which attached clients are active, and take back the silent ones. Called about once a second."""
-        now = perf_counter()
-        for connection, client in list(self._attached.items()):
-            assert self._fast_path is not None
-            count = self._fast_path.request_count(client.fd)
-            if count > client.request_count:
-                client.request_count, client.silent_ticks = count, 0
-                connection.asked = now
-                if client.session is None:
-                    self._budget.note_producer(connection.account)
-                elif self._fetches is not None:
-                    self._fetches.sessions.touch(client.session)
-                continue
-            client.silent_ticks += 1
-            if client.silent_ticks >= MAX_SILENT_TICKS:
-                self._fast_path.withdraw(client.fd)
+        if not self._ticking:
+            self._ticking.visit(list(self._attached), self._check_activity)
+
+    def _check_activity(self, connection: RespondingConnection) -> None:
+        client = self._attached.get(connection)
+        if client is None:
+            return
+        assert self._fast_path is not None
+        count = self._fast_path.request_count(client.fd)
+        if count > client.request_count:
+            client.request_count, client.silent_ticks = count, 0
+            connection.asked = perf_counter()
+            if client.session is None:
+                self._budget.note_producer(connection.account)
+            elif self._fetches is not None:
+                self._fetches.sessions.touch(client.session)
+            return
+        client.silent_ticks += 1
+        if client.silent_ticks >= MAX_SILENT_TICKS:
+            self._fast_path.withdraw(client.fd)
 
     def _released(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:
         """Take over the session and the pending responses of a connection that returns to Python."""

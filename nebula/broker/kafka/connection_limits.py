@@ -11,6 +11,7 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import partial
 from time import perf_counter
 from typing import Any, Protocol
 from weakref import WeakSet
@@ -20,6 +21,7 @@ from twisted.logger import Logger
 from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock, pause
+from nebula.broker.process.turns import SlicedQueue
 from nebula.platforms import TCP_KEEPIDLE, set_user_timeout
 
 
@@ -128,6 +130,8 @@ FREQUENT_KEEPALIVE = ((TCP_KEEPIDLE, 10), (socket.TCP_KEEPINTVL, 5), (socket.TCP
 """TCP keepalive options that end the connection to an unreachable machine within `HELD_MS`."""
 SCANS_PER_TIMEOUT = 10
 """Scans of all connections per shortest timeout, so that each is closed at most 10% late."""
+Transfer = tuple[object, int, float]
+"""A client's current transfer, its remaining bytes, and when these were first seen."""
 
 
 def limit_silence(transport: Any, limit_ms: int) -> None:
@@ -150,33 +154,44 @@ class IdleClients:
 
     log = Logger()
 
-    def __init__(self, connections: Iterable[LimitedConnection], after_s: float) -> None:
+    def __init__(self, connections: Iterable[LimitedConnection], after_s: float, clock: Clock) -> None:
+        self._scans = SlicedQueue(clock)
+        self._closed_idle = 0
         self._connections = connections
         self._after = after_s
         self._next = perf_counter()
         self._held: WeakSet[LimitedConnection] = WeakSet()
         """Clients that had buffered responses at the last scan."""
-        self._moving: dict[LimitedConnection, tuple[object, int, float]] = {}
-        """Each client's current transfer, its remaining bytes, and when these were first seen."""
+        self._moving: dict[LimitedConnection, Transfer] = {}
 
     def tick(self) -> None:
         """Called about once a second."""
         now = perf_counter()
-        if now < self._next:
+        if now < self._next or self._scans:
             return
         pause = min(self._after, FIRST_S) / SCANS_PER_TIMEOUT
         late, self._next = now - self._next > FIRST_S / 2, now + pause
         if late:
             return  # the node itself stalled, so requests may be unread
-        connections = list(self._connections)
-        for silent in [each for each in connections if not each.asked and now - each.made >= FIRST_S]:
-            silent.abort()
-        self._close_slow(connections, now)
-        idle = [each for each in connections if each.asked and now - each.asked >= self._after and each.is_quiet]
-        for connection in idle:
+        before, self._moving = self._moving, {}
+        self._scans.visit(list(self._connections), partial(self._check, now, before), self._log_closed)
+
+    def _check(self, now: float, before: dict[LimitedConnection, Transfer], connection: LimitedConnection) -> None:
+        if not connection.open:
+            return
+        if not connection.asked and now - connection.made >= FIRST_S:
+            connection.abort()
+        elif connection.asked and now - connection.asked >= self._after and connection.is_quiet:
             connection.end()
-        if idle:
-            self.log.info("closed {count} idle client connections", count=len(idle))
+            self._closed_idle += 1
+        else:
+            self._limit(connection)
+            self._close_if_slow(connection, before.get(connection), now)
+
+    def _log_closed(self) -> None:
+        if self._closed_idle:
+            self.log.info("closed {count} idle client connections", count=self._closed_idle)
+            self._closed_idle = 0
 
     def _limit(self, connection: LimitedConnection) -> None:
         """Use the shorter TCP user timeout while a client has buffered responses."""
@@ -185,20 +200,16 @@ class IdleClients:
             (self._held.add if waits else self._held.discard)(connection)
             limit_silence(connection.transport, HELD_MS if waits else UNTAKEN_MS)
 
-    def _close_slow(self, connections: Iterable[LimitedConnection], now: float) -> None:
-        before, self._moving = self._moving, {}
-        for connection in connections:
-            self._limit(connection)
-            task = connection.task()
-            if task is None:
-                continue
-            what, left = task
-            known = before.get(connection)
-            if known is None or known[0] != what or known[1] - left >= MIN_TRANSFER_BYTES:
-                known = what, left, now
-            self._moving[connection] = known
-            if now - known[2] >= SLOW_S:
-                connection.give_up("is transferring too slowly in the middle of a request or response")
+    def _close_if_slow(self, connection: LimitedConnection, known: Transfer | None, now: float) -> None:
+        task = connection.task()
+        if task is None:
+            return
+        what, left = task
+        if known is None or known[0] != what or known[1] - left >= MIN_TRANSFER_BYTES:
+            known = what, left, now
+        self._moving[connection] = known
+        if now - known[2] >= SLOW_S:
+            connection.give_up("is transferring too slowly in the middle of a request or response")
 
 
 # Graceful shutdown: send all pending responses, then close the connections.

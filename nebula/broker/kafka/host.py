@@ -142,7 +142,7 @@ class ServiceHost:
             response_memory=self._responses,
             budget=self.budget,
         )
-        self._idle = IdleClients(self.server.connections, settings.client_idle)
+        self._idle = IdleClients(self.server.connections, settings.client_idle, reactor)
         self.transactions.serve_peers()
         self.shares.states.serve_peers()
         publish_batch.serve(peers.peer_calls, self.publisher.publish_here)

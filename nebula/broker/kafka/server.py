@@ -6,7 +6,7 @@ or too many bytes are unsent, no request is processed (gotcha 9), not even one t
 hold hundreds of fetches of several megabytes each.
 
 A request *waits* while its connection is paused, whatever the cause: the commit budget, memory, a quota, unsent
-responses, or an earlier request that spans reactor turns. These rules hold for every cause:
+responses, a full reactor turn, or an earlier request that spans turns. These rules hold for every cause:
 
 1. Requests are processed in the order of their arrival.
 2. No request is refused for having waited. The requests behind it would be stored before its retry.
@@ -50,6 +50,7 @@ from nebula.broker.network.transport import HIGH_WATER, FramedProtocol
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.memory import MemoryLimits
+from nebula.broker.process.turns import SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import BudgetAccount, CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.model import Buffer, DecodeError
@@ -142,6 +143,7 @@ class ClientProtocol(FramedProtocol):
 
     def connectionMade(self) -> None:
         super().connectionMade()
+        self.join_socket_class(SocketClass.LOGINS)
         self._peer_host = "/" + str(getattr(self.transport.getPeer(), "host", ""))
         full = self._server.connections.take(self, self._peer_host[1:])
         if full:
@@ -269,7 +271,12 @@ class ClientProtocol(FramedProtocol):
         super().send_rest(rest, is_encrypted)
 
     def _deliver(self, frames: Sequence[memoryview]) -> None:
-        super()._deliver(frames)
+        for number, frame in enumerate(frames):
+            if self._writer is None:
+                break  # the frame before this one ended the connection
+            if number and not self.paused and self._server.waiting_clients.must_wait():
+                self._wait_for_time_slice()
+            self.frame_received(frame)
         if self._large:
             self._release_memory()
 
@@ -278,6 +285,15 @@ class ClientProtocol(FramedProtocol):
         if not (self._frames.missing or self._held or self._later):
             self._large = False
             self._server.request_memory.release(self)
+
+    def _wait_for_time_slice(self) -> None:
+        self._held += 1
+        self._hold()
+        self._server.waiting_clients.add(self._time_slice_granted)
+
+    def _time_slice_granted(self) -> None:
+        self._held -= 1
+        self._go_on_safely()
 
     def frame_received(self, frame: memoryview) -> None:
         if self._is_discarding:
@@ -348,9 +364,12 @@ class ClientProtocol(FramedProtocol):
             self._server.sockets.grant_credit(self)
             self.resume()
             return
+        self._go_on_safely()
+
+    def _go_on_safely(self) -> None:
         try:
             self._go_on()
-        except Exception:  # other clients wait for the same budget
+        except Exception:  # other clients wait in the same queue
             self.log.failure("processing a request from {peer} failed", peer=self._peer())
             self._abort()
 
@@ -373,7 +392,7 @@ class ClientProtocol(FramedProtocol):
         if len(received) < 4 or len(received) < 4 + int.from_bytes(received[:4], "big"):
             return super().take_up(received)
         self._hold()
-        self._call_safely(self.dataReceived, received)
+        self.call_safely(self.dataReceived, received)
         self.flush_soon()
 
     def hand_over(self) -> bytes:
@@ -386,7 +405,7 @@ class ClientProtocol(FramedProtocol):
         """Queue a slot for a response after the pending ones."""
         self.row.append(slot)
         if not self.asked and self.gate is None:
-            self._server.connections.first_request_received(self)
+            self._begin_serving()
         self.asked = slot.began
         if len(self.row) >= self.max_responses:
             self._hold()
@@ -475,7 +494,11 @@ class ClientProtocol(FramedProtocol):
         self.max_responses = MAX_PENDING_UNAUTHENTICATED if size else MAX_PENDING_RESPONSES
         if size is None:
             self.writable = WritableTopics()  # the old cache holds the previous principal's permissions
-            self._server.connections.first_request_received(self)
+            self._begin_serving()
+
+    def _begin_serving(self) -> None:
+        self._server.connections.first_request_received(self)
+        self.join_socket_class(SocketClass.CLIENTS)
 
     def send_raw(self, token: bytes) -> None:
         self.queue_response(ResponseSlot(self)).fill([len(token).to_bytes(4, "big") + token])
@@ -569,7 +592,10 @@ class ClientProtocol(FramedProtocol):
             return
         self.paused = False
         while self._later and self.open and not self.paused:
-            self._take(self._later.popleft())
+            if self._server.waiting_clients.must_wait():
+                self._wait_for_time_slice()
+            else:
+                self._take(self._later.popleft())
         if self._large:
             self._release_memory()
         if self.paused or not self.open:
@@ -619,6 +645,8 @@ class NodeServer(Factory):
         fast_path = lanes if fast_path is None else fast_path
         begin_authentication = log_in or begin_authentication
         self.reactor = reactor
+        self.waiting_clients = SlicedQueue(reactor)
+        """The connections with requests that were read, and wait for a time slice."""
         self.memory = memory or MemoryLimits()
         self.request_memory = RequestMemory(reactor, self.memory.requests)
         self.response_memory = response_memory or ResponseMemory(reactor, self.memory.responses)

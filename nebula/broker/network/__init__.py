@@ -7,6 +7,7 @@ This package transports messages and makes no decisions about them.
 - `peers`: the links between nodes. `outgoing_calls`: the calls in flight on one. `link_monitor`: finds cut links, and
   relays calls. `call_order`: refuses late and repeated calls. `tls`: TLS over a connection. `port_probe`: tests whether
   a port accepts connections.
+- `hello_order`: which hello of a node is its latest. `waiting_frames`: a peer's frames that wait for a time slice.
 - `bulk_queues`: how much waits on the connections that carry appends.
 - `private_names`: the private names of Twisted that these modules rely on.
 - `peer_frames`: the format of frames between nodes. `calls`: the exchange of statuses.

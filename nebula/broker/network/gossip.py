@@ -20,6 +20,7 @@ from nebula.broker.network.host_names import look_up
 from nebula.broker.network.listeners import Listeners, listen_refusal
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.turns import SocketClass
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.broker.trust.stage import SecurityStage
 from nebula.gossip import GossipCluster, Member, Seal
@@ -107,6 +108,7 @@ class GossipProtocol(DatagramProtocol):
         self._host = host
         try:
             self._port = self._reactor.listenUDP(port, self, host)
+            self._port.socket_class = SocketClass.GOSSIP
         except CannotListenError as error:
             raise listen_refusal(f"UDP {text_of((host, port))} (gossip)", error) from error
         except InvalidAddressError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import struct
+from collections.abc import Callable
 from typing import Any
 
 from nebula.levels import Level
@@ -50,6 +51,25 @@ class MessageEncoder:
     def forget(self) -> None:
         """Drop the reference to data that has been sent, to free its memory."""
         self._latest = NOTHING
+
+
+def step_messages(
+    frame: memoryview, at: int, level: Level, step: Callable[[GroupID, Any], None], must_wait: Callable[[], bool]
+) -> int:
+    """Pass a frame's Raft messages from the position `at` on to `step`, until the rest must wait; return its position.
+
+    :raises DecodeError: a message is invalid.
+    """
+    size = len(frame)
+    while at < size:
+        length = LENGTH.unpack_from(frame, at)[0] if size - at >= 4 else size
+        if length > size - at - 4:
+            raise DecodeError("a Raft message longer than its frame")
+        step(*codec.decode(frame[at + 4 : at + 4 + length], level))
+        at += 4 + length
+        if at < size and must_wait():
+            break
+    return at
 
 
 def body_of(frame: memoryview, fields: dict[str, type | tuple[type, ...]]) -> dict[str, Any]:

@@ -14,9 +14,9 @@ from __future__ import annotations
 
 import json
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
-from itertools import count
+from functools import partial
 from typing import Any, NamedTuple, cast
 
 from twisted.internet.defer import Deferred, fail, maybeDeferred
@@ -32,12 +32,26 @@ from nebula.broker.calls.errors import PeerGone, describe_failure
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.calls.transport_calls import relay_call
 from nebula.broker.network.call_order import NUMBERED_CALL, CallOrder, ProcessStamp
-from nebula.broker.network.duplicate_names import GreetedConnection, find_duplicate
+from nebula.broker.network.duplicate_names import find_duplicate
+from nebula.broker.network.hello_order import newest, numbered
 from nebula.broker.network.outgoing_calls import OutgoingCalls
-from nebula.broker.network.peer_frames import ANSWER, CALL, HELLO, INVITATION, LENGTH, PORTS, MessageEncoder, body_of
+from nebula.broker.network.peer_frames import (
+    ANSWER,
+    CALL,
+    HELLO,
+    INVITATION,
+    LENGTH,
+    PORTS,
+    MessageEncoder,
+    body_of,
+    step_messages,
+)
 from nebula.broker.network.tls import TLSFactory, TLSProtocol, why_no_handshake
 from nebula.broker.network.tls_or_plain import TLSOrPlain
 from nebula.broker.network.transport import FramedProtocol, connect_tcp
+from nebula.broker.network.waiting_frames import FIRST_MESSAGE, WaitingFrames
+from nebula.broker.process.reactor import weaken_owner_references
+from nebula.broker.process.turns import SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES
 from nebula.broker.replicas.environment import Hello
 from nebula.broker.replicas.fast_path import FastPath
@@ -48,7 +62,6 @@ from nebula.levels import FIRST, NUMBERED_CALLS, Level, level_of, supports_level
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, NodeName, Voter
 from nebula.platforms import set_user_timeout
 from nebula.ports import Ports
-from nebula.raft import codec
 from nebula.raft.messages import Append, Install
 
 BEAT = LENGTH.pack(1) + b"B"
@@ -155,6 +168,8 @@ class Peers:
         self._links: dict[NodeName, tuple[PeerLink, PeerLink]] = {}
         self.sending: list[PeerLink] = []
         """Links with messages to send at the end of this reactor turn."""
+        self.waiting_connections = SlicedQueue(reactor)
+        """The connections with frames that wait for a time slice."""
         self._encoder = MessageEncoder()
         self.fast_path: FastPath | None = None
         self.is_urgent: Callable[[Voter, GroupID], bool] = lambda _to, _group: False
@@ -399,35 +414,6 @@ class Peers:
             protocol.transport.abortConnection()
 
 
-# Ordering of hellos.
-#
-# A node sends a hello on each connection, and again when something about it changes. Connections may overtake each
-# other, so the hello that was sent last wins, not the one that arrives last. Otherwise an empty node could miss that
-# its cluster has been created, and wait forever.
-
-
-def numbered(hello: Callable[[], Hello]) -> Callable[[], Hello]:
-    """Wrap `hello` so that each result has an increasing sequence number."""
-    said = count(1)
-
-    def numbered() -> Hello:
-        return {**hello(), "said": next(said)}
-
-    return numbered
-
-
-def newest(hello: Hello, connections: Iterable[GreetedConnection]) -> Hello:
-    """The latest hello of the process that has just sent `hello`: this one, or a later one from another connection."""
-    known = [
-        other
-        for each in connections
-        if (other := each.remote) is not None
-        and other["node"] == hello["node"]
-        and other.get("run") == hello.get("run")
-    ]
-    return max([hello, *known], key=lambda each: ProcessStamp.of(each).number)
-
-
 MAX_FRAME = 256 << 20
 """A group-0 install may carry a snapshot; everything else is a few MiB."""
 UNACKNOWLEDGED_MS = 10_000
@@ -470,6 +456,7 @@ class PeerProtocol(FramedProtocol):
         """The peer's identity in the form that Raft messages need."""
         self.open = False
         self._deadline: Any = None
+        self._waiting = WaitingFrames(self, peers.waiting_connections, self._handle, self._offer)
 
     def connectionMade(self) -> None:
         super().connectionMade()
@@ -510,14 +497,28 @@ class PeerProtocol(FramedProtocol):
         self.send([LENGTH.pack(len(data)) + data])
 
     def frame_received(self, frame: memoryview) -> None:
-        """Handle a frame. An undecodable one is logged and closes the connection."""
+        """Handle a frame. Pausing a connection that this node has dialled would detach all replicas,
+        and it brings only responses, so its frames never wait."""
+        if self.link is None and self._sender is not None:
+            self._waiting.received(frame)
+        else:
+            self._handle(frame, FIRST_MESSAGE)
+            self._offer()
+
+    def _handle(self, frame: memoryview, at: int) -> int:
+        """Handle a frame, as far as there is time, and return the position of its rest.
+        An undecodable one is logged and closes the connection."""
         try:
             if frame[0] == RAFT and self._sender is not None and self._step is not None:
-                self._raft(frame, self._sender, self._step)
-            else:
-                self._take(frame)
+                self.peers.heard[self._sender.node] = self.peers.seconds()
+                must_wait = self.peers.waiting_connections.must_wait
+                return step_messages(frame, at, self.level, partial(self._step, self._sender), must_wait)
+            self._take(frame)
         except DecodeError as error:
             self.frame_error(error)
+        return len(frame)
+
+    def _offer(self) -> None:
         if self.take_back is None and self._step is not None and self.peers.fast_path is not None:
             self.peers.fast_path.offer(self, self._attach)
 
@@ -568,6 +569,7 @@ class PeerProtocol(FramedProtocol):
         self.level = level_of(hello)
         self._sender = Voter(hello["node"], hello["incarnation"])
         self._over(self._deadline)
+        self.join_socket_class(SocketClass.PEERS)
         self._frames.max, self._frames.max_buffer_bytes = MAX_FRAME, MAX_PREALLOCATED_BYTES
         if self.link is None:
             self._send_hello(self.peers.hello())
@@ -618,21 +620,11 @@ class PeerProtocol(FramedProtocol):
             self.log.info("{node} has no accepted secret: closing its connection", node=self.remote["node"])
             self.transport.abortConnection()
 
-    def _raft(self, frame: memoryview, sender: Voter, step: StepReplica) -> None:
-        """Process a frame of Raft messages, which the peer batched during one reactor turn."""
-        self.peers.heard[sender.node] = self.peers.seconds()
-        at, size = 1, len(frame)
-        while at < size:
-            length = LENGTH.unpack_from(frame, at)[0] if size - at >= 4 else size
-            if length > size - at - 4:
-                raise DecodeError("a Raft message longer than its frame")
-            group, message = codec.decode(frame[at + 4 : at + 4 + length], self.level)
-            step(sender, group, message)
-            at += 4 + length
-
     def connectionLost(self, reason: Any = None) -> None:
         super().connectionLost(reason)
         self.open = False
+        self._waiting.clear()
+        weaken_owner_references(self, self._waiting)
         self._over(self._deadline)
         if self.remote is None:
             self._log_distrust(why_no_handshake(reason))

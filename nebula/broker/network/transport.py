@@ -35,6 +35,7 @@ from nebula.broker.network.host_names import NamedConnection
 from nebula.broker.network.tls import TLSProtocol, error_reason
 from nebula.broker.process.limited_warnings import LimitedWarnings
 from nebula.broker.process.reactor import weaken_owner_references
+from nebula.broker.process.turns import SocketClass
 from nebula.model import Buffer, DecodeError
 from nebula.native.boundary import Endpoint
 from nebula.platforms import TCP_KEEPIDLE, SendProgress, send_progress
@@ -131,6 +132,17 @@ class FramedProtocol(Protocol):
             return progress
         return progress._replace(unsent=progress.unsent + self.pending_bytes)
 
+    @property
+    def is_open(self) -> bool:
+        """Whether frames are still delivered."""
+        return self._writer is not None
+
+    def join_socket_class(self, socket_class: SocketClass) -> None:
+        """Share the time slices of that class from now on."""
+        transport = self._transport.transport if isinstance(self._transport, TLSProtocol) else self._transport
+        if transport is not None:
+            transport.socket_class = socket_class
+
     def pause(self) -> None:
         """Read no more from the socket. Frames that were read already still arrive: at most a buffer of them."""
         self._reading = False
@@ -174,17 +186,17 @@ class FramedProtocol(Protocol):
     def take_up(self, received: bytes) -> None:
         """Continue with the part of a frame that the fast path has received.
         One that has failed may have more, and must still stop."""
-        self._call_safely(self._frames.take_up, received)
+        self.call_safely(self._frames.take_up, received)
 
     def returned(self, received: bytes) -> None:
         """Handle the bytes at which the fast path has stopped, and what it has left in OpenSSL."""
-        self._call_safely(self.dataReceived, received)
+        self.call_safely(self.dataReceived, received)
         if isinstance(self._transport, TLSProtocol):
-            self._call_safely(self._transport.read_on)
+            self.call_safely(self._transport.read_on)
 
     def passed_on(self, frame: bytearray) -> None:
         """Handle a frame that the fast path has read."""
-        self._call_safely(self._deliver, [memoryview(frame)])
+        self.call_safely(self._deliver, [memoryview(frame)])
 
     def send_rest(self, rest: bytearray, is_encrypted: bool) -> None:
         """Send what the socket did not take from the fast path."""
@@ -199,7 +211,7 @@ class FramedProtocol(Protocol):
         self.warnings.warn(self.log, "tls", text, peer=self._peer(), reason=error_reason(code))
         self._abort()
 
-    def _call_safely(self, call: Callable[..., object], *args: object) -> None:
+    def call_safely(self, call: Callable[..., object], *args: object) -> None:
         """Call a function so that an exception closes only this connection, as the reactor does for reads."""
         try:
             if self._writer is not None:
@@ -524,17 +536,22 @@ class GatherClient(GatherTransport, tcp.Client):
 
 
 ACCEPT_PAUSE_S = 1.0
+ACCEPTS_PER_EVENT = 8
+"""Each takes up to 0.4 ms with TLS. The listening socket then waits behind the handshakes that have begun, so a storm
+of connections waits in the kernel's backlog."""
 
 
 class GatherPort(tcp.Port):
     """A listening socket whose connections are ours."""
 
     transport = GatherServer
+    socket_class = SocketClass.LOGINS
 
     def doRead(self) -> None:
         """Accept connections, and pause if no descriptor is left: the socket stays readable, and Twisted logs each
         attempt.
         """
+        self.numberAccepts = ACCEPTS_PER_EVENT
         super().doRead()  # type: ignore[no-untyped-call]
         try:
             os.close(os.dup(self.fileno()))

@@ -16,12 +16,11 @@ from twisted.python import log
 from twisted.python.failure import Failure
 
 from nebula import native
-from nebula.broker.process.turns import BUSY_TURN_S, PostponedTasks, TurnEndHooks
+from nebula.broker.process.turns import BUSY_TURN_S, TIME_SLICE_S, PostponedTasks, SocketClass, TurnEndHooks
 
 MAX_WAIT_S = 3600.0
 EVENTS = 256
-"""The maximum events per iteration, so that thousands of clients do not stall the loop.
-epoll reports the rest next time."""
+"""The maximum events of one poll. epoll reports the rest next time."""
 
 
 class WorkingWait(Protocol):
@@ -37,12 +36,14 @@ class WorkingWait(Protocol):
 
 class TurnReactor(TurnEndHooks, EPollReactor):
     """EPollReactor whose `at_turn_end` callables run once everything that was readable in this
-    iteration has been read."""
+    iteration has been read, as far as its time slices allow."""
 
     def __init__(self) -> None:
         self.fast_path: WorkingWait | None = None
         self._woke_at = self.seconds()
         self.postponed_tasks = PostponedTasks()
+        self._postponed_at: dict[int, float] = {}
+        """Since when each descriptor has been ready while the time slice of its class was used up."""
         self._worked_s, self._work_interval_s = 0.0, math.inf
         self._after_work: Callable[[], None] = lambda: None
         super().__init__()  # type: ignore[no-untyped-call]
@@ -72,19 +73,11 @@ class TurnReactor(TurnEndHooks, EPollReactor):
             self._after_work()
 
     def doPoll(self, timeout: float | None) -> None:
-        """Run one iteration. Plain reads skip Twisted's log context and dispatch,
-        which cost more than the reads themselves."""
+        """Run one iteration."""
         self._count_work()
         self.postponed_tasks.begin_turn()
-        selectables = self._selectables
-        for fd, event in self._poll(timeout):
-            selectable = selectables.get(fd)
-            if selectable is None:
-                continue  # closed by an earlier event of this iteration
-            if event == EPOLLIN:
-                self._read(selectable)
-            else:
-                log.callWithLogger(selectable, self._doReadOrWrite, selectable, fd, event)  # type: ignore[no-untyped-call]
+        if events := self._poll(timeout):
+            self._handle(events)
         if self._turn_end:
             self._run_turn_end()
 
@@ -107,6 +100,34 @@ class TurnReactor(TurnEndHooks, EPollReactor):
             return []
         finally:
             self._woke_at = self.seconds()
+
+    def _handle(self, events: list[tuple[int, int]]) -> None:
+        """Give each class of sockets one time slice, the longest waiting first. epoll reports the others again.
+        Plain reads skip Twisted's log context and dispatch, which cost more than the reads themselves."""
+        selectables, postponed_at = self._selectables, self._postponed_at
+        if postponed_at:
+            events.sort(key=lambda event: postponed_at.get(event[0], math.inf))
+        used_s: dict[SocketClass, float] = {}
+        now, has_postponed = self.seconds(), False
+        for fd, event in events:
+            selectable = selectables.get(fd)
+            if selectable is None:
+                continue  # closed by an earlier event of this iteration
+            socket_class = getattr(selectable, "socket_class", SocketClass.CLIENTS)
+            used = used_s.get(socket_class, 0.0)
+            if used >= TIME_SLICE_S:
+                postponed_at.setdefault(fd, now)
+                has_postponed = True
+                continue
+            postponed_at.pop(fd, None)
+            if event == EPOLLIN:
+                self._read(selectable)
+            else:
+                log.callWithLogger(selectable, self._doReadOrWrite, selectable, fd, event)  # type: ignore[no-untyped-call]
+            began, now = now, self.seconds()
+            used_s[socket_class] = used + now - began
+        if not has_postponed:
+            postponed_at.clear()
 
     def _read(self, selectable: IReadDescriptor) -> None:
         """doRead, as Twisted does it: an exception is logged and disconnects."""

@@ -20,6 +20,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable
+from enum import IntEnum, auto
 from math import inf
 from typing import TypeVar
 
@@ -38,6 +39,17 @@ BUSY_TURN_S = 0.0005
 """The length from which a turn takes no work that can wait."""
 OVERDUE_S, MAX_POSTPONED_S = 0.004, 0.03
 """The waits after which a task joins a busy turn that has no other task, and any turn."""
+
+
+class SocketClass(IntEnum):
+    """The sockets that share a time slice. A transport names its class in the attribute `socket_class`."""
+
+    CLIENTS = auto()
+    """The default."""
+    LOGINS = auto()
+    """Listening sockets, and connections before their first authenticated request."""
+    PEERS = auto()
+    GOSSIP = auto()
 
 
 class TurnEndHooks:
@@ -125,6 +137,20 @@ class SlicedQueue:
             self.add(call)
         else:
             call()
+
+    def visit(self, items: Iterable[T], call: Callable[[T], object], then: Callable[[], object] | None = None) -> None:
+        """Make a short call for each item, beginning at once if the turn has time. `then` follows the last."""
+        rest = iter(items)
+
+        def continue_visits() -> None:
+            for item in rest:
+                call(item)
+                if self.must_wait():
+                    return self.add(continue_visits)
+            if then is not None:
+                then()
+
+        self.call(continue_visits)
 
     def must_wait(self) -> bool:
         """Return whether the caller's next piece of work has to wait in this queue:

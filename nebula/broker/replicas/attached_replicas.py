@@ -232,6 +232,7 @@ class AttachedReplicas:
             return
         self.readable.add(replica.group)
         self.led[replica.group] = replica
+        self._commit_changed.pop(replica.group, None)
         self._report_commit(replica)
 
     def forget_leader(self, replica: Replica) -> None:

@@ -6,8 +6,6 @@ import os
 import re
 import time
 from collections.abc import Iterator, Mapping
-from datetime import datetime
-from math import nan
 from threading import Event, Thread
 
 from nebula.broker.disk.offline import NotALog, PartitionFiles, find_partitions, raw_records
@@ -28,11 +26,6 @@ UNFIT = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-1320")
 LONG_TURN = re.compile(r"(?:event-loop stall: .* sampled|a long turn: .* seen at work) (\d+) times")
 """A stall in the log of this or an earlier release.
 The number of samples counts, not the time: a paused VM is sampled once."""
-PAUSED, BACKLOG_S = "this process was paused", 1.0
-"""For so long after a pause, a node may stall while it reads what each connection has received meanwhile."""
-MAX_BACKLOG_STALL_S = 0.2
-READING = re.compile(r"frame_received|FastPath\._(?:run|take_over)|TurnReactor\.(?:doPoll|_poll)")
-TIMESTAMP = re.compile(r'"ts": ?"([^"]+)"')
 ReplicaNames = Mapping[str, list[str]]
 """The names of each partition's nodes, by "TOPIC-PARTITION"."""
 
@@ -85,29 +78,18 @@ def from_logs(
     """
     for name in cluster.names:
         seen: dict[str, int] = {}
-        paused_at = nan
         for line in cluster.log(name).splitlines():
-            if PAUSED in line:
-                paused_at = _logged_at(line)
             if partial and (EXPLAINED.match(line) or (reported and LONG_TURN.search(line))):
                 continue
             if (reported or unfit) and UNFIT.match(line):
                 continue
             turn = LONG_TURN.search(line)
-            is_backlog = turn and READING.search(line) and _logged_at(line) - paused_at <= BACKLOG_S
-            allowed_s = MAX_BACKLOG_STALL_S if is_backlog else LONG_S
-            is_long = turn is not None and int(turn[1]) > allowed_s / STEP_S + 1
+            is_long = turn is not None and int(turn[1]) > LONG_S / STEP_S + 1
             if is_long or (BAD.search(line) and not (reported and REPORTED.match(line))):
                 kind = re.sub(r"\d+(\.\d+)?", "N", re.sub(r"\"(ts|traceback)\": ?\"[^\"]*\"", "", line))[:300]
                 seen[kind] = seen.get(kind, 0) + 1
                 if seen[kind] == 1:
                     yield Violation("log", name, line[:1500])
-
-
-def _logged_at(line: str) -> float:
-    """Return the time of a line of a JSON log; NaN if it has none."""
-    found = TIMESTAMP.search(line)
-    return datetime.fromisoformat(found[1]).timestamp() if found else nan
 
 
 def from_files(cluster: ProcessCluster, replicas: ReplicaNames) -> Iterator[Violation]:

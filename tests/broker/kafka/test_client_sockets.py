@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import math
 import os
 import socket
 import tempfile
@@ -21,7 +22,9 @@ from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka import client_sockets
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import queued
+from nebula.broker.network import transport
 from nebula.broker.network.transport import GatherTransport, listen_tcp
+from nebula.broker.process import epoll
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replicas import Replicas
@@ -104,6 +107,8 @@ class SocketCase(SynchronousTestCase):
         self.leader = Leader(folder.name)
         self.leader.server.connections.max_per_address = 1000
         self.reactor = TurnReactor()
+        self.patch(epoll, "TIME_SLICE_S", math.inf)  # one turn reads all that has come, however slow the machine is
+        self.patch(transport, "ACCEPTS_PER_EVENT", 1000)
         self.addCleanup(self.close)
         self.patch(native, "EXTENSION", compiled_extension())
         self.patch(Replicas, "paused_after", 1e12)  # the node's clock is the test's, and that of C is the machine's

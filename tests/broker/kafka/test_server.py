@@ -110,7 +110,7 @@ class IdleTests(SynchronousTestCase):
             self.patch(module, "perf_counter", lambda: self.now)
         self.clock = Clock()
         self.server = NodeServer(self.clock, lambda _request, _caller: Deferred())
-        self.rounds = connection_limits.IdleClients(self.server.connections, 600.0)
+        self.rounds = connection_limits.IdleClients(self.server.connections, 600.0, self.server.reactor)
 
     def connect(self, data: bytes = b"", address: str = "10.0.0.9") -> Quiet:
         connection, transport = (
@@ -247,7 +247,7 @@ class UntakenTests(SynchronousTestCase):
         connection, limits = clients.ClientProtocol(server), list[int]()
         told = SimpleNamespace(setsockopt=lambda *given: limits.append(given[2]))
         connection.transport = SimpleNamespace(socket=told)
-        rounds = connection_limits.IdleClients([connection], 600.0)
+        rounds = connection_limits.IdleClients([connection], 600.0, Clock())
         for waiting in (0, 10, 20, 0, 0):
             connection.pending_bytes = waiting
             rounds._limit(connection)

@@ -11,7 +11,7 @@ from hypothesis.stateful import Bundle, RuleBasedStateMachine, rule, run_state_m
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.network.call_order import MAX_ENTRIES, CallOrder, LateCall, ProcessStamp
-from nebula.broker.network.peers import numbered
+from nebula.broker.network.hello_order import numbered
 from nebula.model import DecodeError
 from tests.support.tiers import in_tier
 

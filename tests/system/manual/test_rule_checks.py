@@ -61,7 +61,7 @@ NO_STATE = {
     "tier rule 2": "an object's name follows from its content",
     "tier rule 7": "one function builds all names",
     "tier rule 8": "only the store's threads have the bucket",
-    **{f"hot path rule {number}": "tests count the work" for number in (1, 2, 3, 4, 5)},
+    **{f"hot path rule {number}": "tests count the work" for number in range(1, 7)},
 }
 """The rules about the structure of the code, for which a node has no state to check, and what keeps them."""
 

@@ -186,20 +186,11 @@ class NodeTests(WorldCase):
             topic.configure({"segment.ms": "1"})
             self.assertEqual((topic.recorded.retained, topic.recorded.compacted), expected)
 
-    def test_a_pause_excuses_only_the_stalls_of_its_backlog(self):
-        """If this failed, a storm would blame a node for the backlog of a freeze, or excuse its other stalls."""
-        pause = json.dumps({"ts": "2027-01-01T10:00:00.500Z", "msg": nodes.PAUSED})
-        for second, samples, where, count in (
-            ("01.400", 9, "peers.PeerProtocol.frame_received", 0),
-            ("01.400", 9, "epoll.TurnReactor.doPoll", 0),
-            ("01.400", 9, "fast_path.FastPath._take_over", 0),
-            ("01.400", 30, "fast_path.FastPath._take_over", 1),
-            ("01.600", 9, "peers.PeerProtocol.frame_received", 1),
-            ("01.400", 9, "repeated.Repeated._run", 1),
-        ):
-            text = f"event-loop stall: {10 * samples} ms of CPU time, sampled {samples} times, in {where}"
-            stall = json.dumps({"ts": f"2027-01-01T10:00:{second}Z", "msg": text})
-            self.cluster.logs["n1"] = "\n".join([pause, "started", stall, stall])
+    def test_a_pause_excuses_no_stall(self):
+        """If this failed, a storm would miss a node that reads the backlog of a freeze in one turn."""
+        for samples, count in ((9, 1), (5, 0)):
+            stall = f"event-loop stall: 90 ms of CPU time, sampled {samples} times, in peer_frames.step_messages"
+            self.cluster.logs["n1"] = "\n".join(["this process was paused for 3.0 s", stall, stall])
             self.assertEqual(rules(nodes.from_logs(self.cluster, False)), ["log"] * count)
 
     def test_no_second_disk_is_wiped_before_the_first_node_is_ready(self):

@@ -14,7 +14,7 @@ from twisted.internet.interfaces import IReactorPluggableNameResolver, IReactorT
 from zope.interface import directlyProvides
 
 from nebula import native
-from nebula.broker.process.turns import MAX_PASSES
+from nebula.broker.process.turns import MAX_PASSES, TIME_SLICE_S
 from nebula.broker.replicas.fast_path import FastPath
 from tests.support.simulator.clock import SimulatedTimer
 from tests.support.simulator.cluster.network import Connector, Datagrams, End, Listening
@@ -51,11 +51,16 @@ class SimulatedReactor:
         self._rng = random.Random(str(process.rng.getstate()[1][:4]))
         self.supports_fast_path = native.EXTENSION is not None and self._rng.random() < WITH_FAST_PATH
         self.unrest = self._rng.choice(UNREST)
+        self._full_turns = random.Random(str(process.rng.getstate()[1][:5]))
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def seconds(self) -> float:
         return self._process.monotonic()
+
+    def turn_seconds(self) -> float:
+        """The most restless processes often find their turn full, so that work waits for a time slice."""
+        return 2 * TIME_SLICE_S if self.unrest == UNREST[-1] and self._full_turns.random() < 0.1 else 0.0
 
     def callLater(self, delay: float, call: Callable[..., object], *args: Any, **more: Any) -> SimulatedTimer:
         timer = SimulatedTimer(lambda: call(*args, **more))

@@ -1,0 +1,151 @@
+"""Hot path rule 6: whatever arrives at once, a turn is bounded by time, and nothing is lost or reordered."""
+
+import socket
+from select import EPOLLIN
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from twisted.internet.task import Clock
+from twisted.internet.testing import StringTransport
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import wire
+from nebula.broker.kafka.server import NodeServer
+from nebula.broker.network.peer_frames import MessageEncoder
+from nebula.broker.network.peers import PeerProtocol
+from nebula.broker.network.transport import ACCEPTS_PER_EVENT, listen_tcp
+from nebula.broker.process.epoll import TurnReactor
+from nebula.broker.process.reactor import close_reactor
+from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
+from nebula.levels import NEWEST
+from nebula.model import START, Voter
+from nebula.raft.messages import Heartbeat
+from tests.support.apis import Api
+
+TIER = "quick"
+
+
+class WorkClock(Clock):
+    """Time passes only by `work`, of which four fill a time slice."""
+
+    def __init__(self):
+        super().__init__()
+        self.hooks, self.began, self.done = [], 0.0, []
+
+    def at_turn_end(self, call):
+        self.hooks.append(call)
+
+    def turn_seconds(self):
+        return self.rightNow - self.began
+
+    def work(self, item):
+        self.rightNow += TIME_SLICE_S / 3.5
+        self.done.append(item)
+
+    def end_turn(self):
+        """Return the work of the turn, and begin the next."""
+        while self.hooks:
+            self.hooks.pop(0)()
+        done, self.done, self.began = self.done, [], self.rightNow
+        self.advance(0)
+        return done
+
+    def turns(self):
+        return list(iter(self.end_turn, []))
+
+
+class QueueTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock = WorkClock()
+
+    def test_a_burst_delays_no_other_queue(self):
+        """If this failed, thousands of woken fetches would delay a peer's heartbeats."""
+        burst, other = SlicedQueue(self.clock), SlicedQueue(self.clock)
+        for number in range(9):
+            burst.add(lambda number=number: self.clock.work(number))
+        other.add(lambda: self.clock.work("other"))
+        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3, "other"], [4, 5, 6, 7], [8]])
+
+    def test_a_visit(self):
+        """If this failed, a scan of all connections would stall the node, or skip some."""
+        SlicedQueue(self.clock).visit(range(10), self.clock.work, lambda: self.clock.work("end"))
+        self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9, "end"]])
+
+
+class ConnectionTests(SynchronousTestCase):
+    def setUp(self):
+        self.clock, self.transport = WorkClock(), StringTransport()
+
+    def test_pipelined_requests(self):
+        """If this failed, one read with hundreds of requests would stall the node."""
+        server = NodeServer(self.clock, lambda request, _caller: self.clock.work(request.correlation_id) or {})
+        connection = server.buildProtocol(None)
+        connection.makeConnection(self.transport)
+        self.assertEqual(self.transport.socket_class, SocketClass.LOGINS)
+        requests = [wire.encode_request(Api.ApiVersions, 0, number, "c", {}) for number in range(14)]
+        connection.dataReceived(b"".join(chunk for request in requests for chunk in request))
+        self.assertEqual(self.transport.producerState, "paused")
+        self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9, 10, 11], [12, 13]])
+        self.assertEqual(
+            (self.transport.producerState, self.transport.socket_class), ("producing", SocketClass.CLIENTS)
+        )
+
+    def peer(self, link=None):
+        peers = Mock(reactor=self.clock, waiting_connections=SlicedQueue(self.clock), heard={})
+        connection = PeerProtocol(peers, link, lambda _sender, group, _message: self.clock.work(group))
+        connection._greet = lambda: None
+        connection.makeConnection(self.transport)
+        connection._sender, connection.level = Voter("n2", "i"), NEWEST
+        return connection
+
+    def frame(self, groups):
+        messages = [MessageEncoder().encode(group, Heartbeat(1, START, 0), NEWEST)[0] for group in groups]
+        return memoryview(b"R" + b"".join(chunk for chunks in messages for chunk in chunks))
+
+    def test_a_peers_backlog(self):
+        """If this failed, a node would stall after a pause, or the fast path would overtake waiting messages."""
+        connection = self.peer()
+        for groups in (range(10), range(10, 14)):
+            connection.frame_received(self.frame(groups))
+        self.assertFalse(connection.is_attachable)
+        self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9, 10, 11], [12, 13]])
+        self.assertTrue(connection.is_attachable)
+        connection.peers.fast_path.offer.assert_called_once()
+
+    def test_a_closed_connection_drops_its_backlog(self):
+        """If this failed, messages of a node that has lost its trust would still be handled."""
+        connection = self.peer()
+        connection.frame_received(self.frame(range(10)))
+        connection.connectionLost()
+        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3]])
+
+
+class SocketTests(SynchronousTestCase):
+    def setUp(self):
+        self.reactor, self.clock = TurnReactor(), WorkClock()
+        self.addCleanup(close_reactor, self.reactor)
+
+    def test_sockets_take_turns_within_their_class(self):
+        """If this failed, a storm of logins would delay other clients, or busy sockets would starve the rest."""
+        self.reactor.seconds = self.clock.seconds
+        for fd in range(1000, 1011):
+            socket_class = SocketClass.LOGINS if fd < 1010 else SocketClass.CLIENTS
+            reader = SimpleNamespace(doRead=lambda fd=fd: self.clock.work(fd - 1000), socket_class=socket_class)
+            self.reactor._selectables[fd] = reader
+        self.reactor._poll = lambda _timeout: [(fd, EPOLLIN) for fd in range(1000, 1011)]
+        for expected in ([0, 1, 2, 3, 10], [4, 5, 6, 7, 10], [8, 9, 0, 1, 10], [2, 3, 4, 5, 10]):
+            self.reactor.doPoll(0)
+            self.assertEqual(self.clock.end_turn(), expected)
+
+    def test_connections_are_accepted_a_few_at_a_time(self):
+        """If this failed, a reconnection storm would set up hundreds of TLS connections in one turn."""
+        server = NodeServer(self.clock, Mock())
+        port = listen_tcp(self.reactor, "127.0.0.1", 0, server)
+        self.addCleanup(port.connectionLost, None)
+        for _ in range(3 * ACCEPTS_PER_EVENT):
+            self.addCleanup(socket.create_connection(("127.0.0.1", port.getHost().port)).close)
+        for turn in (1, 2, 3):
+            self.reactor.doPoll(0)
+            self.assertEqual(len(server.connections), turn * ACCEPTS_PER_EVENT)
+        server.close_all()
+        self.reactor.runUntilCurrent()
