@@ -570,7 +570,7 @@ class AuthenticationSession:
     def _answer(self, token: bytes) -> Deferred[Reply]:
         """Compute the reply to a token. The connection's state is updated before the reply is sent."""
         assert self._exchange is not None
-        reply: Deferred[Reply] = maybeDeferred(self._exchange.answer, token)
+        reply: Deferred[Any] = maybeDeferred(self._exchange.answer, token)
         self._reply = None if reply.called else reply
         return self._alone(reply).addCallbacks(self._complete, self._failed)
 
