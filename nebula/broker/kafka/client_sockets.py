@@ -9,6 +9,7 @@ shortcut in Python (`ProduceShortcut`).
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from time import perf_counter
@@ -32,7 +33,7 @@ from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.replicas.replicas import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer, NebulaError, Offset, Position
+from nebula.model import Buffer, DecodeError, GroupID, NebulaError, Offset, Position
 from nebula.native.boundary import (
     CLIENT,
     NEVER,
@@ -159,7 +160,7 @@ class ClientSockets:
 
     def _attach(self, fast_path: FastPath, connection: RespondingConnection) -> None:
         writable, now = connection.writable, self._reactor.seconds()
-        if connection.account.stalled:  # the fast path would let it fill the budget again
+        if connection.account.stalled or connection.account.follower:  # its bytes would fill the node's own queue
             return
         endpoint = connection.endpoint()
         if endpoint is None:
@@ -207,7 +208,9 @@ class ClientSockets:
             client.request_count, client.silent_ticks = count, 0
             connection.asked = perf_counter()
             if client.session is None:
-                self._budget.note_producer(connection.account)
+                self._budget.own.note_producer(connection.account)
+                if self._budget.needs_samples(connection.account):
+                    connection.detach()
             elif self._fetches is not None:
                 self._fetches.sessions.touch(client.session)
             return
@@ -257,6 +260,7 @@ class ClientSockets:
             else:
                 replica.appends.wait(Position(ack.term, ack.end_offset), partial(slot.settled, number))
                 fast_path.commit_changed(replica)
+                self._budget.assign(connection.account, ack.group)
                 uncommitted += read_header(ack.header).size
         slot.reserve(self._budget, uncommitted)
 
@@ -305,18 +309,23 @@ class PendingProduceResponse(ResponseSlot):
     """The encoded response to a produce request. It is sent when all of its batches are committed.
     With acks=0 it is empty, and not queued."""
 
-    __slots__ = ("_budget", "_headers", "_left", "_reservation", "_version")
+    __slots__ = ("_budget", "_group", "_headers", "_left", "_reservation", "_version")
 
     def __init__(self, connection: RespondingConnection, frame: Buffer, version: int, headers: bytes) -> None:
         super().__init__(connection)
         self.chunks.append(frame)
         self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
         self._reservation: ReservedBytes | None = None
+        self._group: GroupID | None = None
 
-    def reserve(self, budget: CommitBudget, nbytes: int) -> None:
-        """Count the request in the commit budget until its last batch is settled."""
+    def reserve(self, budget: CommitBudget, nbytes: int, group: GroupID | None = None) -> None:
+        """Count the request in the commit budget until its last batch is settled.
+
+        :param group: the partition of its only batch, if that was appended just now.
+        """
+        self._group = group
         if self._left:
-            self._budget, self._reservation = budget, budget.reserve(self.connection.account, nbytes)
+            self._budget, self._reservation = budget, budget.reserve(self.connection.account, nbytes, self._left)
 
     def committed(self) -> None:
         """Count one committed batch, and fill the slot after the last."""
@@ -324,13 +333,15 @@ class PendingProduceResponse(ResponseSlot):
         if self._left:
             return
         if self._reservation is not None:
-            self._budget.release(self._reservation)
+            self._budget.release(self._reservation, self._group)
         if self.chunks[0]:
             self.fill(self.chunks)
 
     def settled(self, number: int, _offset: Offset, error: Exception | None) -> None:
         """The `CommitCallback` of one batch.
         An error is recorded in its row, and the later batches fail with the same error."""
+        if error is not None:
+            self._group = None
         if error is not None and self.chunks[0]:
             serial, found = wire.decode_response(0, self._version, memoryview(self.chunks[0])[4:])
             body: ProduceResponse = found  # type: ignore[assignment]
@@ -477,8 +488,16 @@ class ProduceShortcut:
         except NebulaError:
             return False
         connection.queue_response(response)
-        response.reserve(self._budget, len(records))
+        self._budget.assign(connection.account, replica.group)
+        response.reserve(self._budget, len(records), replica.group)
         return True
+
+    def assign_budget(self, connection: RespondingConnection, frame: memoryview) -> None:
+        """Tell the commit budget the first partition of a produce request, which must wait before it is handled."""
+        with suppress(DecodeError, wire.UnsupportedVersion, IndexError):  # it is refused when its turn comes
+            data = wire.decode_request(frame).body["topic_data"][0]
+            if (topic := self._cluster.topic(data.get("name", ""), data.get("topic_id", b""))) is not None:
+                self._budget.assign(connection.account, topic.partitions[data["partition_data"][0]["index"]].group)
 
     def find_topic(self, name: str) -> Topic | None:
         return self._cluster.topic(name)

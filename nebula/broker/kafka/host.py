@@ -103,7 +103,7 @@ class ServiceHost:
         self.settings, self.reactor, self.wall_ms = settings, reactor, wall_ms
         self.turns = Turns(reactor)
         self._fast_path = fast_path
-        self.budget = CommitBudget(reactor)
+        self.budget = CommitBudget(reactor, replicas.groups.get)
         self.memory = MemoryLimits.of(settings)
         self._responses = ResponseMemory(reactor, self.memory.responses)
         self._coordinate(clock, rng, jobs(), rebalanced)

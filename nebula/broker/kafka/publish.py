@@ -80,9 +80,10 @@ class InProcessPublisher:
             known = self._cluster.topic(topic)
             if known is not None:
                 index = self._partition(len(known.partitions), key) if partition is None else partition
-                await self._producer.wait_for_budget(len(batch))
+                group = known.partitions[index].group
+                await self._producer.wait_for_budget(len(batch), [group])
                 try:
-                    with self._producer.reserving(len(batch)):
+                    with self._producer.reserving(len(batch), group):
                         return await self._send(known, topic, index, batch)
                 except InvalidBatch:
                     raise  # it would be refused again

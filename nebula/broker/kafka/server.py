@@ -318,6 +318,8 @@ class ClientProtocol(FramedProtocol):
             if self.gate is None and (self.account.wanted or not self._server.budget.admits(self.account, len(frame))):
                 self._later.appendleft(frame)
                 self._hold()
+                if self.account.group is None and self._server.produce_shortcut is not None:
+                    self._server.produce_shortcut.assign_budget(self, frame)
                 return self.wait_for_budget(len(frame))
             self.writable.is_fetching = False
             self._server.sockets.offer(self)
@@ -358,8 +360,11 @@ class ClientProtocol(FramedProtocol):
             self._server.budget.wait(self.account, size, self.caller(self.client_id).describe(), self._budget_granted)
 
     def _budget_granted(self) -> None:
-        if self.account.credit > self._server.budget.max_request_bytes:
-            self.detach()  # only Python divides a request
+        budget, account = self._server.budget, self.account
+        if self.take_back is not None and (
+            account.credit > budget.max_request_bytes(account) or budget.take_sample(account)
+        ):
+            self.detach()  # only Python divides a request, or times its commit
         if self.take_back is not None:
             self._server.sockets.grant_credit(self)
             self.resume()
@@ -664,7 +669,7 @@ class NodeServer(Factory):
 
     def share_with(self, fast_path: FastPath) -> None:
         """Let the fast path use the server's histograms, its commit budget and its memory limits."""
-        budget, responses, receive_buffers = self.budget, self.response_memory, self.memory.receive_buffers
+        budget, responses, receive_buffers = self.budget.own, self.response_memory, self.memory.receive_buffers
         fast_path.produce_times, fast_path.fetch_times = self.timings[0], self.timings[FETCH]
         fast_path.budget, fast_path.budget_exceeded = budget, ClientProtocol.wait_for_budget
         fast_path.client_limits = lambda: (*budget.fast_path_limits(), receive_buffers, responses.available)

@@ -69,8 +69,11 @@ class LoadMonitor(NodeService):
         self._congestion.sample(self._counters.seconds, growth.seconds)
         server, budget = self._server, self._server.budget
         # A batch waits for the sync that is in progress, and then for its own.
-        budget.unloaded_delay_s = self._congestion.round_trip_s + 2 * self._syncs.flush_s
-        granted, budget.granted = budget.granted, Counter()
+        granted = Counter[str]()
+        for queue in budget.queues.values():
+            queue.unloaded_delay_s = self._congestion.round_trip_s + 2 * self._syncs.flush_s
+            granted += queue.granted
+            queue.granted.clear()
         lacks_memory = bool(server.request_memory.waiting or server.response_memory.waiting)
         is_link_busy = self._congestion.is_link_busy
         # A lone producer that awaits each response never waits for the budget. Distance alone may also delay it.

@@ -305,13 +305,13 @@ class PartitionCopy:
         if self._end < self._pending_end:
             self._check_unchanged()
             for header, batch in pending:
-                await producer.wait_for_budget(len(batch))
+                await producer.wait_for_budget(len(batch), [self.replica.group])
                 self._check_unchanged()
                 if header.base_offset != self._end:
                     self._fill(header.base_offset)
                 if header.count > header.last_offset_delta + 1:
                     raise InvalidBatch(f"the source's batch at offset {self._end} has more records than offsets")
-                self._append(batch, header, producer.reserve(len(batch)))
+                self._append(batch, header, producer.reserve(len(batch), self.replica.group))
                 if pace.spend(BATCH_UNITS + header.length // BYTES_PER_UNIT):
                     await pace.rest()
                     self._check_unchanged()

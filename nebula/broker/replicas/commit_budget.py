@@ -4,7 +4,8 @@ Uncommitted bytes wait in a queue in front of the bottleneck, which may be a lin
 follower. Every later write waits in the same queue. So the node keeps that queue short: further produce requests stay
 in their connections, where they delay only their own clients. TCP then slows those clients down.
 
-Rules:
+A producer waits only for bytes that share its bottleneck. So the budget has one `BudgetQueue` for the node's own disk,
+CPU and links, and one for each slow follower (`slow_followers.py`). Rules 1 to 4 hold for each queue by itself.
 
 1. The limit follows the commit rate. A *round* ends when as many bytes are committed as were uncommitted at its start,
    so it takes as long as a new batch would wait. After each round the limit moves toward the bytes that are committed
@@ -14,12 +15,16 @@ Rules:
 3. Waiting connections get equal shares of bytes (self-clocked fair queueing), so small requests overtake large ones.
    After a round without an accepted request, the first one is accepted even if it does not fit.
    A request above `max_request_bytes` queues batch by batch.
-4. If a round is overdue, its bytes are *stalled*, as in a partition without a quorum. They do not count any more.
+4. If a round is overdue, its bytes are *stalled*, as in a partition that commits nothing. They do not count any more.
    Their own connections wait until these bytes are committed or have failed, or for `MAX_BEHIND_STALLED_S`.
 5. Produce requests count and wait, and so do the writers of `internal_producer.py`. Offset commits, transaction markers
    and the controller's commands do not.
+6. A connection that writes to a partition whose quorum needs a slow follower moves to that follower's queue, with all
+   its bytes. Its requests are ordered, so all of them share that bottleneck.
+7. A request that would wait only for other quorums is accepted at once as a *probe*, if its own has no recent sample.
 
-The fast path applies rule 2 to its connections, counts their bytes, and queues here (`native/src/produce.c`).
+The fast path serves the node's own queue: it applies rule 2 to its connections, counts their bytes, and queues here
+(`native/src/produce.c`). It does not measure single commits, so Python handles a few requests as samples.
 """
 
 from __future__ import annotations
@@ -28,11 +33,13 @@ import heapq
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from itertools import count
+from itertools import count, islice
 from math import inf
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once, at_turn_end
+from nebula.broker.replicas.slow_followers import LedPartition, SlowFollowers
+from nebula.model import GroupID, NodeName
 from nebula.native.boundary import NEVER
 
 QUEUE_DELAY_S, MAX_DELAY_S = 0.06, 0.5
@@ -57,6 +64,14 @@ MIN_STALL_S, MAX_STALL_S = 1.0, 10.0
 """A round is overdue after twice the duration of the previous one, within these bounds."""
 MAX_BEHIND_STALLED_S = 30.0
 """The default timeout of a produce request. A connection that is never read would keep its memory after it closes."""
+FOLLOWER_QUEUE_S = 10.0
+"""A connection stays in a follower's queue for so long after its last batch for that follower."""
+SAMPLE_INTERVAL_S, CONNECTION_SAMPLE_INTERVAL_S = 0.05, 0.5
+"""The least time between two requests that are taken from the fast path as samples: of all connections, and of one."""
+PROBE = -1
+"""The virtual finish time of a probe."""
+MAX_COMPARED_BATCHES = 32
+"""So many of the oldest uncommitted batches are compared with the samples in each tick."""
 
 
 class BudgetAccount:
@@ -65,9 +80,13 @@ class BudgetAccount:
     __slots__ = (
         "client",
         "credit",
+        "follower",
+        "follower_until",
+        "group",
         "heavy_until",
         "on_granted",
         "queued_at",
+        "sampled_at",
         "stalled",
         "uncommitted",
         "wanted",
@@ -83,36 +102,41 @@ class BudgetAccount:
         """The size of the request that waits; 0 if none does."""
         self.client = ""
         self.on_granted: Callable[[], object] | None = None
-        self.queued_at = self.heavy_until = -inf
+        self.queued_at = self.heavy_until = self.sampled_at = self.follower_until = -inf
+        self.follower: NodeName | None = None
+        """The slow follower in whose queue the connection is; None for the node's own queue."""
+        self.group: GroupID | None = None
+        """The partition of the latest batch that Python has seen."""
 
 
 class ReservedBytes:
     """The uncommitted bytes of one request."""
 
-    __slots__ = ("account", "nbytes")
+    __slots__ = ("accepted_at", "account", "nbytes")
 
-    def __init__(self, account: BudgetAccount, nbytes: int) -> None:
+    def __init__(self, account: BudgetAccount, nbytes: int, accepted_at: float) -> None:
         self.account = account
         self.nbytes = nbytes
+        self.accepted_at = accepted_at
 
 
-class CommitBudget:
-    """The uncommitted bytes of all producers of a node."""
+class BudgetQueue:
+    """The uncommitted bytes in front of one bottleneck, and the requests that wait for them."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self.limit = MIN_BYTES
         self.unloaded_delay_s = 0.0
-        """The time that a commit takes without a queue. `LoadMonitor` keeps it current."""
+        """The time that a commit takes without a queue."""
         self.detach_clients: Callable[[], None] = lambda: None
         """Set by the fast path. It turns its bytes into reservations."""
         self.uncommitted = 0
         """The bytes that count against the limit, including `on_fast_path`."""
         self.on_fast_path = 0
         self.committed = 0
-        """The bytes that have left the budget since the node's start."""
+        """The bytes that have left the queue since the node's start."""
         self.granted: Counter[str] = Counter()
-        """The bytes that each client has had to wait for. `LoadMonitor` takes them."""
+        """The bytes that each client has had to wait for."""
         self._reservations: dict[ReservedBytes, None] = {}
         self._queue: list[tuple[int, int, BudgetAccount]] = []
         """A heap by virtual finish time, and then by arrival."""
@@ -157,28 +181,45 @@ class CommitBudget:
         if now > account.heavy_until:
             self._light_producer_at = now
 
-    def wait(self, account: BudgetAccount, size: int, client: str, on_granted: Callable[[], object]) -> None:
+    def wait(
+        self, account: BudgetAccount, size: int, client: str, on_granted: Callable[[], object], is_probe: bool = False
+    ) -> None:
         """Call `on_granted` once the account has credit for its next request. `client` names it for operators."""
         account.wanted, account.client, account.on_granted = size, client, on_granted
         account.queued_at = self._clock.seconds()
         heavy_s = BULK_PRODUCER_S if size > MIN_BYTES else LIGHT_PRODUCER_S
         account.heavy_until = max(account.heavy_until, account.queued_at + heavy_s)
-        if account.stalled:
-            self._behind_stalled[account] = None
+        if is_probe and not account.stalled:
+            heapq.heappush(self._queue, (PROBE, next(self._arrivals), account))
+            self._grant_soon()
         else:
-            self._enqueue(account)
+            self._add_waiting(account)
 
     def cancel(self, account: BudgetAccount) -> None:
         """Forget the waiting request of a closed connection."""
         if account.wanted:
             account.wanted, account.on_granted = 0, None
-            self._behind_stalled.pop(account, None)
-            self._queue = sorted(row for row in self._queue if row[2] is not account)
-            self._grant_soon()
+            self._remove_waiting(account)
+
+    def accounts(self) -> list[BudgetAccount]:
+        """The connections that wait here, or have bytes that count here."""
+        waiting = [*(row[2] for row in self._queue), *self._behind_stalled]
+        return list(dict.fromkeys(waiting + [each.account for each in self._reservations]))
+
+    def move(self, account: BudgetAccount, to: BudgetQueue) -> None:
+        """Move a connection's bytes and its waiting request to another queue."""
+        for reservation in [each for each in self._reservations if each.account is account]:
+            to._reservations[reservation] = self._reservations.pop(reservation)
+            self.uncommitted -= reservation.nbytes
+            to.uncommitted += reservation.nbytes
+        self._remove_waiting(account)
+        account.credit = 0
+        if account.wanted:
+            to._add_waiting(account)
 
     def reserve(self, account: BudgetAccount, nbytes: int) -> ReservedBytes:
         """Count appended bytes until `release`."""
-        reservation = ReservedBytes(account, nbytes)
+        reservation = ReservedBytes(account, nbytes, self._clock.seconds())
         self._reservations[reservation] = None
         account.uncommitted += nbytes
         self.uncommitted += nbytes
@@ -225,6 +266,17 @@ class CommitBudget:
         size = min(account.wanted, self.max_request_bytes)
         return size * max(1, min(self.limit // GRANTS_PER_LIMIT, MAX_GRANT_BYTES) // size)
 
+    def _add_waiting(self, account: BudgetAccount) -> None:
+        if account.stalled:
+            self._behind_stalled[account] = None
+        else:
+            self._enqueue(account)
+
+    def _remove_waiting(self, account: BudgetAccount) -> None:
+        self._behind_stalled.pop(account, None)
+        self._queue = sorted(row for row in self._queue if row[2] is not account)
+        self._grant_soon()
+
     def _enqueue(self, account: BudgetAccount) -> None:
         self._behind_stalled.pop(account, None)
         heapq.heappush(self._queue, (self._virtual_time + self._grant_size(account), next(self._arrivals), account))
@@ -246,7 +298,9 @@ class CommitBudget:
             if self._is_measuring:
                 self._adjust_limit()
             self._round_bytes, self._is_measuring = 0, False
-        while self._queue and (is_owed or self.uncommitted <= LIGHT_BYTES or self._excess() <= 0):
+        while self._queue and (
+            is_owed or self._queue[0][0] == PROBE or self.uncommitted <= LIGHT_BYTES or self._excess() <= 0
+        ):
             is_owed = False
             self._grant_first()
             has_granted = True
@@ -255,7 +309,8 @@ class CommitBudget:
             self._round_began, self._is_measuring = self._clock.seconds(), has_granted and self.uncommitted > 0
 
     def _grant_first(self) -> None:
-        self._virtual_time, _arrival, account = heapq.heappop(self._queue)
+        finish_time, _arrival, account = heapq.heappop(self._queue)
+        self._virtual_time = max(self._virtual_time, finish_time)
         account.credit = max(account.wanted, self._grant_size(account))
         self.granted[account.client] += self._grant_size(account)
         on_granted, account.on_granted, account.wanted = account.on_granted, None, 0
@@ -301,3 +356,112 @@ class CommitBudget:
         self._behind_stalled.update((row[2], None) for row in self._queue if row[2].stalled)
         self._queue = sorted(row for row in self._queue if not row[2].stalled)
         self._grant_soon()
+
+
+class CommitBudget:
+    """The queues of one node. Most methods pass a connection on to its `BudgetQueue`, which documents them."""
+
+    def __init__(
+        self, clock: Clock, find_partition: Callable[[GroupID], LedPartition | None] = lambda _group: None
+    ) -> None:
+        self._clock = clock
+        self.own = BudgetQueue(clock)
+        self.queues: dict[NodeName | None, BudgetQueue] = {None: self.own}
+        """The node's own queue, and one for each follower that has ever been slow."""
+        self._followers = SlowFollowers(find_partition)
+        self._sampled_at = -inf
+        self._single_batches: dict[ReservedBytes, GroupID] = {}
+        """The reservations that wait for one partition, oldest first."""
+        self._fastest: BudgetAccount | None = None
+        """The connection that last had a commit in the fastest quorum."""
+
+    @property
+    def waiting(self) -> int:
+        return sum(queue.waiting for queue in self.queues.values())
+
+    @property
+    def uncommitted(self) -> int:
+        return sum(queue.uncommitted for queue in self.queues.values())
+
+    @property
+    def committed(self) -> int:
+        return sum(queue.committed for queue in self.queues.values())
+
+    @property
+    def limit(self) -> int:
+        """The sum of the limits of the queues that are in use."""
+        return sum(queue.limit for queue in self.queues.values() if queue is self.own or queue.uncommitted)
+
+    def max_request_bytes(self, account: BudgetAccount) -> int:
+        return self.queues[account.follower].max_request_bytes
+
+    def admits(self, account: BudgetAccount, size: int) -> bool:
+        return self.queues[account.follower].admits(account, size)
+
+    def wait(self, account: BudgetAccount, size: int, client: str, on_granted: Callable[[], object]) -> None:
+        is_probe = account.follower is None and self._followers.take_probe(
+            account.group, lambda: (each.group for each in self.own.accounts()), self._clock.seconds()
+        )
+        if is_probe:
+            self._sampled_at = account.sampled_at = -inf
+        self.queues[account.follower].wait(account, size, client, on_granted, is_probe)
+
+    def cancel(self, account: BudgetAccount) -> None:
+        self.queues[account.follower].cancel(account)
+
+    def reserve(self, account: BudgetAccount, nbytes: int, batches: int = 1) -> ReservedBytes:
+        reservation = self.queues[account.follower].reserve(account, nbytes)
+        if batches == 1 and account.group is not None:
+            self._single_batches[reservation] = account.group
+        return reservation
+
+    def release(self, reservation: ReservedBytes, group: GroupID | None = None) -> None:
+        """:param group: the partition that has committed the last batch, if the time since `reserve` is a sample."""
+        account = reservation.account
+        self.queues[account.follower].release(reservation)
+        self._single_batches.pop(reservation, None)
+        is_heavy = reservation.nbytes > LIGHT_BYTES or account.queued_at > -inf  # light batches overtake on a disk
+        if group is not None and is_heavy:
+            now = self._clock.seconds()
+            if self._followers.sample(group, now - reservation.accepted_at, now):
+                self._fastest = account
+
+    def assign(self, account: BudgetAccount, group: GroupID | None) -> None:
+        """Record that a connection writes to a partition, and apply rule 6."""
+        account.group = group
+        if not self._followers.slow and account.follower is None:
+            return
+        follower, now = self._followers.follower_for(group), self._clock.seconds()
+        if follower != account.follower and (account.follower is None or now > account.follower_until):
+            if follower not in self.queues:
+                self.queues[follower] = BudgetQueue(self._clock)
+            self.queues[account.follower].move(account, self.queues[follower])
+            account.follower = follower
+        if follower == account.follower:
+            account.follower_until = now + FOLLOWER_QUEUE_S
+
+    def take_sample(self, account: BudgetAccount) -> bool:
+        """Decide whether Python handles a request that has waited on the fast path, so that its commit is timed."""
+        now = self._clock.seconds()
+        if now < max(self._sampled_at + SAMPLE_INTERVAL_S, account.sampled_at + CONNECTION_SAMPLE_INTERVAL_S):
+            return False
+        self._sampled_at = account.sampled_at = now
+        return True
+
+    def needs_samples(self, account: BudgetAccount) -> bool:
+        """Whether slow quorums are compared with this connection's, so that it is sampled although it does not wait."""
+        return account is self._fastest and bool(self._followers.slow)
+
+    def tick(self) -> None:
+        """Look for slow followers, and tick each queue. Called several times a second."""
+        now, followers = self._clock.seconds(), self._followers
+        followers.expire(now)
+        oldest = islice(self._single_batches.items(), MAX_COMPARED_BATCHES)
+        if (followers.slow or self.own.waiting) and followers.compare(
+            ((group, each.accepted_at) for each, group in oldest), now
+        ):
+            self.own.detach_clients()
+            for account in self.own.accounts():
+                self.assign(account, account.group)
+        for queue in self.queues.values():
+            queue.tick()

@@ -34,7 +34,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram, Sample
 from nebula.broker.process.turns import BUSY_TURN_S, SlicedQueue
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
-from nebula.broker.replicas.commit_budget import CommitBudget
+from nebula.broker.replicas.commit_budget import BudgetQueue
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
@@ -135,7 +135,7 @@ class FastPath:
         """Set by the transaction coordinators, which also keep it current."""
         self.request_held: Callable[[Any, PermitRequest], None] = lambda connection, _request: connection.take_back()
         """Set by the Kafka server. It is called for a client whose request lacks a permit, and calls `resume`."""
-        self.budget: CommitBudget | None = None
+        self.budget: BudgetQueue | None = None
         self.budget_exceeded: Callable[[Any, int], None] = lambda connection, _size: connection.take_back()
         """Called for a client whose request exceeds the commit budget, and calls `grant_credit`."""
         self.client_limits: Callable[[], tuple[int, ...]] = tuple

@@ -8,13 +8,14 @@ nodes could wait for each other.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.replicas.commit_budget import BudgetAccount, CommitBudget
+from nebula.model import GroupID
 
 
 class InternalProducer:
@@ -27,8 +28,11 @@ class InternalProducer:
         self._account = BudgetAccount()
         self._waiting: deque[tuple[int, Deferred[None]]] = deque()
 
-    async def wait_for_budget(self, size: int) -> None:
-        """Return when a batch may be appended or forwarded. The caller must count it before it waits again."""
+    async def wait_for_budget(self, size: int, groups: Iterable[GroupID]) -> None:
+        """Return when batches for these partitions may be appended or forwarded.
+        The caller must count them before it waits again."""
+        for group in groups:
+            self._budget.assign(self._account, group)
         if not self._waiting:
             if self._budget.admits(self._account, size):
                 return
@@ -44,14 +48,17 @@ class InternalProducer:
             admitted.callback(None)  # it stays first meanwhile, so that a batch which this call adds must queue
             self._waiting.popleft()
 
-    def reserve(self, size: int) -> Callable[[], None]:
-        """Count a batch as uncommitted until the returned function is called."""
-        return partial(self._budget.release, self._budget.reserve(self._account, size))
+    def reserve(self, size: int, group: GroupID | None = None) -> Callable[[], None]:
+        """Count a batch as uncommitted until the returned function is called.
+
+        :param group: its partition, if this node leads that.
+        """
+        return partial(self._budget.release, self._budget.reserve(self._account, size), group)
 
     @contextmanager
-    def reserving(self, size: int) -> Iterator[None]:
+    def reserving(self, size: int, group: GroupID | None = None) -> Iterator[None]:
         """Count a batch as uncommitted until the block ends."""
-        release = self.reserve(size)
+        release = self.reserve(size, group)
         try:
             yield
         finally:

@@ -264,7 +264,7 @@ class FastPathBudgetTests(SocketCase):
         self.assertEqual(self.appended, 11)
         self.finish()
         self.assertEqual((self.heavy.answers(), self.heavy.offsets), (self.heavy.asked, sorted(self.heavy.offsets)))
-        self.assertEqual(self.fast_path.produces, 14)
+        self.assertEqual(self.fast_path.produces, 13, "Python handles one request as a sample")
 
     def test_a_waiting_client_returns_to_python(self):
         """If this failed, a change of ACLs or leaders would lose a waiting request, or count its bytes twice."""
@@ -309,3 +309,35 @@ class FastPathBudgetTests(SocketCase):
         self.assertEqual((self.light.answers(), self.light.codes, self.appended), (self.light.asked, [0], 10))
         self.finish()
         self.assertEqual(self.heavy.answers(), self.heavy.asked)
+
+
+class SlowFollowerTests(SocketCase):
+    """One producer of a partition whose followers answer late, and one of a partition without followers."""
+
+    def setUp(self):
+        super().setUp()
+        self.leader.create("alone")
+        (self.slow,), (self.healthy,) = self.connect(1), self.connect(1, topics=["alone"])
+        self.budget = self.leader.server.budget
+        for _ in range(13):
+            self.slow.socket.sendall(self.slow.request(RECORD_BYTES))
+            self.turn(4)
+        self.fast_path.take_clients_back()
+        self.publish_healthy()
+
+    def publish_healthy(self):
+        self.healthy.socket.sendall(self.healthy.request(40_000, topics=["alone"]))
+        for _ in range(4):
+            self.turn(2)
+            self.leader.run()
+        self.assertEqual(self.healthy.answers(), self.healthy.asked[-1:])
+
+    def test_only_the_healthy_producer_is_on_the_fast_path(self):
+        """If this failed, the fast path would count a slow partition's bytes in the queue of all others."""
+        self.leader.clock.advance(0.1)
+        self.budget.tick()
+        for _ in range(4):
+            self.commit()
+            self.publish_healthy()
+        self.assertEqual(self.slow.answers(), self.slow.asked)
+        self.assertEqual((len(self.budget.queues), len(self.fast_path.clients)), (2, 1))

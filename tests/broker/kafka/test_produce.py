@@ -83,7 +83,7 @@ class WorkTests(Base):
 
     def test_a_divided_request_has_the_same_limit(self) -> None:
         """If this failed, a request above the commit budget would have all its records inspected in one turn."""
-        self.patch(CommitBudget, "max_request_bytes", 1)
+        self.patch(CommitBudget, "max_request_bytes", lambda _budget, _account: 1)
         self.test_many_batches_that_are_looked_at()
 
 

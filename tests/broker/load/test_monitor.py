@@ -24,7 +24,7 @@ class LoadTests(ApiTestCase):
         link = SimpleNamespace(protocol_now=SimpleNamespace(send_progress=lambda: self.progress))
         peers = SimpleNamespace(channels={"n2": (None, link)}.get)
         self.congestion = Congestion(peers, self.node.cluster, self.node.replicas)
-        self.syncs, self.budget = GroupCommit(None), self.node.server.budget
+        self.syncs, self.budget = GroupCommit(None), self.node.server.budget.own
         self.monitor = LoadMonitor(self.node.server, self.syncs, self.congestion, lambda: self.now, lambda: self.cpu_s)
 
     def pass_time(self, seconds=SAMPLES, cpu=0.1, disk=0.1, in_flight=0, unsent=0, rtt_s=0.0, rate=10**7):

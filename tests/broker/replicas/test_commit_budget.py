@@ -5,19 +5,19 @@ from collections import Counter
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas.commit_budget import MAX_BYTES, MIN_BYTES, BudgetAccount, CommitBudget
+from nebula.broker.replicas.commit_budget import MAX_BYTES, MIN_BYTES, BudgetAccount, BudgetQueue
 
 TIER = "quick"
 
 
-class CommitBudgetTests(SynchronousTestCase):
+class BudgetQueueTests(SynchronousTestCase):
     """Producers send without pause. Their bytes pass one queue at `rate`, and are committed `distance_s` later."""
 
     has_light_producer = True
 
     def start(self, rate, sizes, distance_s=0.002):
         self.clock, self.rate, self.distance_s, self.idle_at = Clock(), rate, distance_s, 0.0
-        self.budget = CommitBudget(self.clock)
+        self.budget = BudgetQueue(self.clock)
         self.budget.unloaded_delay_s = distance_s
         self.sent, self.delays = Counter(), []
         self.tick()

@@ -72,6 +72,7 @@ from tests.support.mutants.stalls import STALLS
 from tests.support.mutants.steady import STEADY
 from tests.support.mutants.submissions import SUBMISSIONS
 from tests.support.mutants.tiers import TIERS
+from tests.support.mutants.waiting import WAITING
 
 PAPER = "raft.test_paper"
 SCENES = "system.simulation.test_scenes"
@@ -534,6 +535,7 @@ MUTANTS = (
     *STEADY,
     *SUBMISSIONS,
     *PACING,
+    *WAITING,
     *DEFERRED,
     *STALLS,
     *TIERS,

@@ -25,6 +25,10 @@ class UnderLoadTests(SynchronousTestCase):
         for seed in range(2):
             WORLDS["bulk load"](seed).run()
 
+    def test_a_slow_follower(self) -> None:
+        """If this failed, a slow follower would throttle the partitions whose quorums do not need it."""
+        WORLDS["a slow follower"](1).run()
+
     def test_faults_while_requests_wait(self) -> None:
         """If this failed, a request that waits for the commit budget would be lost, reordered or left waiting."""
         WORLDS["saturated nodes"](0).run()

@@ -48,7 +48,7 @@ from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.errors.client import InvalidArgument
 from nebula.errors.registry import BY_KAFKA
 from nebula.levels import TAGGED_EVENT_IDS
-from nebula.model import NebulaError, NodeName, Offset, TopicPartition
+from nebula.model import GroupID, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import walk
 from nebula.records.lines import format_line
 from nebula.records.record import Record, read_records
@@ -324,7 +324,7 @@ class HttpRecords:
         producer = None
         if name == "Produce":
             producer = InternalProducer(self._budget, caller._replace(client_id=CLIENT_ID).describe())
-            await producer.wait_for_budget(len(frame))
+            await producer.wait_for_budget(len(frame), self._groups_of(body))
         try:
             if node == self._cluster.me.node:
                 encoded = await with_timeout(self._clock, CALL_S, Deferred.fromCoroutine(self._here(frame, *who)))
@@ -340,6 +340,12 @@ class HttpRecords:
             self._throttled = {each: until for each, until in self._throttled.items() if until > now}
             self._throttled[caller.principal, name] = now + response["throttle_time_ms"] / 1000
         return response
+
+    def _groups_of(self, body: dict[str, Any]) -> list[GroupID]:
+        """The partitions of a produce request, as far as they still exist."""
+        (data,) = body["topic_data"]
+        partitions = topic.partitions if (topic := self._cluster.topic(data["name"])) is not None else ()
+        return [partitions[row["index"]].group for row in data["partition_data"] if row["index"] < len(partitions)]
 
     def _held(self, caller: Caller, name: str) -> float:
         return max(0.0, self._throttled.get((caller.principal, name), -math.inf) - self._clock.seconds())

@@ -82,8 +82,8 @@ class _Produce:
         self.left = 0
         self.done: Deferred[bodies.ProduceResponse] | None = None
         """The request's only Deferred, created only if there is something to wait for."""
-        self.release: Callable[[], None] | None = None
-        """Takes the request out of the commit budget."""
+        self.release: Callable[[GroupID | None], None] | None = None
+        """Takes the request out of the commit budget. It gets the partition that has committed last."""
 
     def count_inspected(self, count: int) -> None:
         """Account for inspecting `count` records. :raises Overloaded: the request's limit is exceeded, and this is not
@@ -109,7 +109,7 @@ class _Produce:
                 self.caller.connection.refused.note(tp, header, row["error_code"])
             self.left -= 1
             if not self.left and self.release is not None:
-                self.release()
+                self.release(replica.group if error is None else None)
             if not self.left and self.done is not None:
                 self.done.callback(self.response)
 
@@ -145,7 +145,7 @@ class ProduceApi:
         """
         caller.connection.refused.next_request()
         sizes = [len(part["records"] or b"") for data in body["topic_data"] for part in data["partition_data"]]
-        if len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes:
+        if len(sizes) > 1 and sum(sizes) > self.budget.max_request_bytes(caller.connection.account):
             return Deferred.fromCoroutine(self._produce_each(body, version, caller))
         return self._produce_all(_Produce(body, caller, version))
 
@@ -216,7 +216,7 @@ class ProduceApi:
                 # The request lives until its response is sent, so release the records that were written.
                 part["records"] = None
         if call.left:
-            call.release = partial(self.budget.release, self.budget.reserve(account, nbytes))
+            call.release = partial(self.budget.release, self.budget.reserve(account, nbytes, call.left))
         if body["acks"] == 0:
             _close_if_refused(responses)
             return None
@@ -243,6 +243,7 @@ class ProduceApi:
         replica = self.partitions.leader(topic, part["index"])
         assert topic is not None
         admission = replica.admission_for(topic)
+        self.budget.assign(call.caller.connection.account, replica.group)
         try:
             records = part["records"]
             if records is None:

@@ -7,6 +7,7 @@ steady writer never waits longer than the world allows.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from itertools import combinations
 
@@ -21,7 +22,7 @@ from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.settled import unsettled
 from tests.support.simulator.cluster.users import User
 
-BULK, OFFSETS = "bulk", "__consumer_offsets"
+BULK, HEALTHY, OFFSETS = "bulk", "healthy", "__consumer_offsets"
 CHECK_EVERY_S = 0.1
 RECORD_BYTES = 50_000
 """The size of a record of a bulk load."""
@@ -61,7 +62,7 @@ class LoadedScene(Scene):
 
     def _leads_all(self, name: str) -> bool:
         replicas = self.members[name].node.replicas.by_name
-        return all(each.serving for tp, each in replicas.items() if tp.topic in (BULK, "orders"))
+        return all(each.serving for tp, each in replicas.items() if tp.topic in (BULK, HEALTHY, "orders"))
 
     def begin_load(self, topic: OperatedTopic, interval_s: float) -> None:
         async def write() -> None:
@@ -103,6 +104,16 @@ class LoadedScene(Scene):
 
 class BulkWriter(User):
     """Publishes large records as fast as its client accepts them."""
+
+    longest_wait_s = 0.0
+
+    async def keep_writing(self, topic: str, records: int, interval_s: float) -> None:
+        """Publish so many records at a time until time is up. Each round waits for the previous one."""
+        clock, value = self.cluster.clock, bytes(RECORD_BYTES)
+        while (began := clock.now) < self.cluster.end:
+            await gatherResults([self.client.publish(topic, None, value) for _ in range(records)], consumeErrors=True)
+            self.longest_wait_s = max(self.longest_wait_s, clock.now - began)
+            await self.pause(max(0.0, began + interval_s - clock.now))
 
     async def write(self, partitions: int, records: int) -> None:
         value = bytes(RECORD_BYTES)
@@ -228,3 +239,40 @@ class BulkLoadWorld(LoadedScene):
         node = self.members["n1"].node
         assert node is not None
         return {replica.name: replica.term for replica in node.replicas.groups.values()}
+
+
+class SlowFollowerWorld(LoadedScene):
+    """Producers overload a partition whose quorum needs a slow follower. Another topic has the same leader, and a heavy
+    producer of its own, which must keep its rate."""
+
+    slow_bytes_per_s, healthy_bytes_per_s, seconds = 400_000, 2_000_000, 8
+
+    def play(self) -> None:
+        topic = self.create("orders", on=("n1", "n2"))
+        is_strict = self.seed % 4 >= 2
+        for name, nodes in (BULK, [1, 2, 3] if is_strict else [1, 3]), (HEALTHY, [1, 2, 3] if is_strict else [1, 2]):
+            configs = {"min.insync.replicas": "3"} if is_strict and name == BULK else {}
+            self.do(self.admin.create_topic(name, 1, len(nodes), configs))
+            self.do(self.admin.move_replicas({TopicPartition(name, 0): nodes}))
+        self.wait("n1 leads", lambda: not unsettled(self) and self._leads_all("n1"), every=100)
+        leader, slow = self.members["n1"].machine, self.members["n3"].machine
+        if self.seed % 2 or is_strict:
+            slow.files.bytes_per_s = self.slow_bytes_per_s * (8 if is_strict else 1)
+        else:
+            self.network.set_link(leader.address, slow.address, 0.002, self.slow_bytes_per_s)
+        self.begin_load(topic, interval_s=0.1)
+        self.end = self.clock.now + self.seconds
+        healthy, loaders = BulkWriter(self, "healthy"), [BulkWriter(self, f"bulk{number}") for number in range(3)]
+        loads = [([healthy], HEALTHY, 4 * RECORD_BYTES / self.healthy_bytes_per_s), (loaders, BULK, 0.0)]
+        for writers, name, interval_s in loads if self.seed % 8 >= 4 else reversed(loads):
+            for writer in writers:
+                writer.begin(writer.keep_writing(name, 4, interval_s))
+            self.run_for(2.0)
+        began, before = self.clock.now, {name: self.leader(name).high_watermark for name in (BULK, HEALTHY)}
+        self.wait_under_load("the load has ended", lambda: self.clock.now > self.end, self.seconds)
+        for name, wanted in (HEALTHY, 0.9 * self.healthy_bytes_per_s), (BULK, 0.5 * self.slow_bytes_per_s):
+            rate = (self.leader(name).high_watermark - before[name]) * RECORD_BYTES / (self.clock.now - began)
+            self.note(f"{name} has taken {rate:,.0f} bytes/s")
+            self.require(rate >= wanted, f"{name} has taken {rate:,.0f} bytes/s")
+        self.require(healthy.longest_wait_s < 1, f"the healthy topic has waited for {healthy.longest_wait_s:.1f} s")
+        slow.files.bytes_per_s = math.inf

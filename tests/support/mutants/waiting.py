@@ -1,0 +1,27 @@
+"""Mutants of the rules for requests that wait: what becomes of them, and whom they wait for."""
+
+from __future__ import annotations
+
+from nebula.broker.kafka.client_sockets import ClientSockets
+from nebula.broker.replicas.commit_budget import CommitBudget
+from nebula.broker.replicas.slow_followers import Quorum, SlowFollowers
+from tests.support.mutants.catchers import Seeds, Test
+from tests.support.mutants.mutation import Mutant
+
+SLOW_FOLLOWERS = Test("broker.replicas.test_slow_followers")
+
+# fmt: off
+WAITING = (
+    Mutant("waiting: all partitions share the queue of a slow follower",
+           CommitBudget.assign, "self._followers.follower_for(group)", "None",
+           (SLOW_FOLLOWERS, Seeds("a slow follower", most=4))),
+    Mutant("waiting: a strict partition counts as one that needs a majority",
+           Quorum.of, "partition.min_durable", "1",
+           (SLOW_FOLLOWERS,)),
+    Mutant("waiting: a new producer waits behind the bytes of another quorum",
+           SlowFollowers.take_probe, "bool(others) and quorum not in others", "False",
+           (SLOW_FOLLOWERS, Seeds("a slow follower", (1,), most=4))),
+    Mutant("waiting: the producers of a slow partition return to the fast path",
+           ClientSockets._attach, " or connection.account.follower", "",
+           (Test("broker.kafka.test_back_pressure.SlowFollowerTests"),)),
+)
