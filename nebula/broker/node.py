@@ -285,7 +285,7 @@ class NebulaNode(MultiService):
         )
 
     def _create_upkeep(self) -> UpkeepService:
-        return UpkeepService(self.env, self.host, self.view, self.peers, self.broker)
+        return UpkeepService(self.env, self.host, self.view, self.peers, self.broker, self.data)
 
     def _create_gossip(self) -> GossipService:
         return GossipService(

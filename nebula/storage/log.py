@@ -43,7 +43,7 @@ from nebula.storage.disk import Disk, Syncable, is_full
 from nebula.storage.durability import Durability, SyncMark
 from nebula.storage.expired_batches import expired_batches
 from nebula.storage.layout import LogLayout, SegmentFiles
-from nebula.storage.obsolete_segments import ObsoleteSegments
+from nebula.storage.obsolete_segments import ObsoleteSegments, Removals
 from nebula.storage.outline import Outline, Outlined
 from nebula.storage.recovery import Recovery
 from nebula.storage.scrub import ScrubResult, scrub
@@ -72,7 +72,7 @@ class NebulaLog(Outlined):
         found: Recovery,
         segment_bytes: int,
         background: Background,
-        removals: Background,
+        removals: Removals,
         mark: SyncMark | None,
         level: FinalizedLevel,
         journal: ChainJournal | None,
@@ -144,7 +144,7 @@ class NebulaLog(Outlined):
         journal: ChainJournal | None = None,
         is_new: bool = False,
         spares: object = None,
-        removals: Background | None = None,
+        removals: Removals | None = None,
     ) -> NebulaLog:
         """Open a log and recover it.
 
@@ -169,7 +169,7 @@ class NebulaLog(Outlined):
         else:
             found.run()
         background, level = background or ImmediateBackground(), level or FinalizedLevel()
-        return cls(files, found, segment_bytes, background, removals or background, mark, level, journal)
+        return cls(files, found, segment_bytes, background, removals or Removals(background), mark, level, journal)
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.

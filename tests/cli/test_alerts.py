@@ -254,6 +254,7 @@ class AlertTests(SynchronousTestCase):
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             kinds.remove("lost_jobs")  # retention deletes no job
             kinds.remove("lag")  # it takes 250,000 offsets
+            kinds.remove("backlog")  # it takes a quarter of an hour
             for kind in kinds:
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
             eventually(
@@ -266,6 +267,7 @@ class AlertTests(SynchronousTestCase):
             filling['nebula_trouble{job="nebula",instance="n1",kind="share_state",about="jobs"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lost_jobs",about="jobs"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lag",about="n1"}'] = f"1+0x{MINUTES}"
+            filling['nebula_trouble{job="nebula",instance="n1",kind="backlog",about="n1"}'] = f"1+0x{MINUTES}"
             for name in ("dead_letters", "waiting_retries"):
                 filling[f'nebula_group_{name}{{job="nebula",instance="n1",group="failing"}}'] = f"101+0x{MINUTES}"
             # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its
@@ -276,7 +278,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
                 "NebulaShareStateUnwritable", "NebulaJobsLost", "NebulaDeadLetters", "NebulaManyRetries",
-                "NebulaGroupLagUnknown",
+                "NebulaGroupLagUnknown", "NebulaBacklogGrows",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

@@ -7,6 +7,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.model import START, Position
 from nebula.records.entries import StartRecord
 from nebula.storage import NebulaLog
+from nebula.storage.obsolete_segments import Removals
 from nebula.storage.recovery import Recovery
 from tests.storage.world import PATH, ByHand, StoppableDisk, content, create, fill, joined, reopen, settle, start_at
 
@@ -51,15 +52,16 @@ class MovingTests(SynchronousTestCase):
 
     def test_nothing_waits_for_the_deletion(self) -> None:
         """If this failed, a checkpoint, a truncation or a stop would wait for the deletion of old segments."""
-        removals = ByHand()
+        removals = Removals(ByHand())
         self.log = NebulaLog.open(self.disk, PATH, background=self.background, removals=removals)
         files = self.disk.files()
         self.move()
         self.background.run()
+        self.assertEqual(removals.segments, len(files) - len(self.log.rows()))
         self.log.truncate(self.entries[-2].end)
         self.log.close()
-        removals.run()
-        self.assertEqual(self.disk.files()[0], files[0])
+        removals.background.run()
+        self.assertEqual((self.disk.files()[0], removals.segments), (files[0], 0))
 
     def test_the_next_opening_continues_the_deletion(self) -> None:
         """If this failed, deleted records would stay on the disk, or a start would wait for their deletion."""

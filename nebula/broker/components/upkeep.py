@@ -8,6 +8,7 @@ from nebula.broker.components.environment import NodeEnvironment
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import find_consumed_offsets
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
+from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
@@ -21,7 +22,13 @@ class UpkeepService(NodeService):
     """Maintains the logs. Retention asks the coordinators how far groups have read."""
 
     def __init__(
-        self, env: NodeEnvironment, host: ReplicaHost, view: ClusterView, peers: Peers, broker: ServiceHost
+        self,
+        env: NodeEnvironment,
+        host: ReplicaHost,
+        view: ClusterView,
+        peers: Peers,
+        broker: ServiceHost,
+        data: DataDirectory,
     ) -> None:
         self._replicas, self._view, self._calls = host.replicas, view, peers.peer_calls
         self._thread = env.new_thread()
@@ -33,6 +40,7 @@ class UpkeepService(NodeService):
             every_s=env.settings.retention_check,
             state=lambda: view.state,
             consumed=self._consumed.ask,
+            queued_files=lambda: data.background.queued,
         )
 
     def serve_peers(self) -> None:
@@ -51,4 +59,4 @@ class UpkeepService(NodeService):
         return self.upkeep.samples()
 
     def problems(self) -> Iterable[HealthProblem]:
-        return self.upkeep.retention.deleted_jobs.problems()
+        return self.upkeep.problems()

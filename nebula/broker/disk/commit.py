@@ -461,6 +461,8 @@ class FileThread:
         self._lock = threading.Condition()
         self._thread = system.thread(reactor, name, self._run, self._over)
         self._stopped = self._abandoned = False
+        self.queued = 0
+        """The tasks that wait or run."""
 
     def submit(self, work: Work, done: ErrorCallback) -> _Task:
         """Queue `work`; after `stop` nothing is begun any more, and nothing called."""
@@ -468,6 +470,7 @@ class FileThread:
         if self._stopped:
             task.state = "withdrawn"
         else:
+            self.queued += 1
             self._thread.give(task)
         return task
 
@@ -497,6 +500,7 @@ class FileThread:
 
     def _over(self, task: _Task) -> None:
         """The work is over: report it."""
+        self.queued -= 1
         if task.state != "over":
             return
         task.state = "reported"

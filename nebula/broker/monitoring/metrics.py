@@ -63,6 +63,15 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_log_damaged": MetricInfo(
         "gauge", (), "Replicas that are corrupt and waiting for repair, or that could not be opened."
     ),
+    "nebula_backlog": MetricInfo(
+        "gauge",
+        ("work",),
+        "Background work that waits or is in progress: logs for `compaction`, segments for `retention` and "
+        "`segment_removal`, replicas for `replica_removal`, and writes for `small_files`.",
+    ),
+    "nebula_compaction_delay_seconds": MetricInfo(
+        "gauge", (), "The longest time for which a log that is due has waited for its compaction."
+    ),
     "nebula_scrubbed_bytes": MetricInfo(
         "counter", (), "Bytes of segments that background scrubbing has read and found intact."
     ),

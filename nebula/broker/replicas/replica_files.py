@@ -19,6 +19,7 @@ from nebula.storage.creation import create_empty_log, is_half_made, log_exists, 
 from nebula.storage.disk import is_full
 from nebula.storage.journal import NodeJournal
 from nebula.storage.layout import NodeLayout, is_cut, name_file
+from nebula.storage.obsolete_segments import Removals
 
 REMOVALS_PER_TURN = 50
 """Replicas that are closed in one reactor turn, and whose files are then removed together."""
@@ -178,6 +179,7 @@ class ReplicaFiles:
         self._layout = NodeLayout(environment.directory)
         self._disk.rmtree(self._layout.spares)
         self._marks = SyncMarks(environment.disk, self._layout.marks)
+        self.removals = Removals(environment.removals or environment.background)
         self._created: dict[GroupID, bool] = {}
         """The logs that `create_soon` has worked on and nobody has opened, and whether each is known to be durable."""
 
@@ -227,7 +229,7 @@ class ReplicaFiles:
                 path,
                 segment_bytes=segment_bytes,
                 background=environment.background,
-                removals=environment.removals,
+                removals=self.removals,
                 verify=environment.verify,
                 mark=self._marks.of(group),
                 level=environment.level,
@@ -297,9 +299,8 @@ class ReplicaFiles:
         """Like `remove`, in the background, and after the creations that were begun before."""
         for group in groups:
             self._created.pop(group, None)
-        background = self._environment.background
-        removal = SteppedRemoval(self._removal_steps(groups), self._environment.removals or background, done)
-        background.submit(lambda: None, removal.resume)
+        removal = SteppedRemoval(self._removal_steps(groups), self.removals.background, done)
+        self._environment.background.submit(lambda: None, removal.resume)
         return removal
 
     def to_repair(self, group: GroupID, name: str) -> tuple[str, tuple[int, Position] | None]:

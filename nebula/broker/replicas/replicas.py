@@ -425,6 +425,11 @@ class Replicas(ReplicaListener):
             self._drain.call_replica(replica, replica.tick, now)
 
     @property
+    def pending_removals(self) -> tuple[int, int]:
+        """The closed replicas, and the obsolete segments of open ones, whose files are still to be deleted."""
+        return len(self._removal), self._files.removals.segments
+
+    @property
     def is_changing(self) -> bool:
         """Whether replicas are being opened or visited, or files are being deleted."""
         return self.opening or bool(self._removal or self._visits)

@@ -25,6 +25,7 @@ ProblemKind = Literal[
     "replica",
     "file_system",
     "lag",
+    "backlog",
 ]
 
 

@@ -53,8 +53,8 @@ class Cleaner(ReplicaListener):
         self.call_replica = call_replica
         self._alive = alive
         self._busy: dict[GroupID, _Work] = {}
-        self._waiting: OrderedDict[Replica, None] = OrderedDict()
-        """The replicas whose starts will be moved next, in this order."""
+        self._waiting: OrderedDict[Replica, int] = OrderedDict()
+        """The replicas whose starts will be moved next, in this order, and the expired segments of each."""
         self._moving: list[Replica] = []
         self._is_beginning = False
 
@@ -160,15 +160,16 @@ class Cleaner(ReplicaListener):
         """Advance the log start to its goal, and delete the files before that or the local goal, when it is the log's
         turn. Do nothing while a job is running."""
         if not self._is_working(replica) and _goal(replica) is not None:
-            self._waiting[replica] = None
+            self._waiting[replica] = _count_expired(replica)
             if is_start_awaited(replica):
                 self._waiting.move_to_end(replica, last=False)
         self.begin_moves()
 
     @property
-    def moves(self) -> int:
-        """The number of logs whose starts are being moved or wait for that."""
-        return len(self._waiting) + sum(map(self._is_working, self._moving))
+    def expired_segments(self) -> int:
+        """The segments that logs still have before their goals."""
+        moving = (each for each in self._moving if not each.stopped and self._is_working(each))
+        return sum(self._waiting.values()) + sum(map(_count_expired, moving))
 
     def begin_moves(self) -> None:
         """Begin the waiting moves for which there is room."""
@@ -233,6 +234,10 @@ def _goal(replica: Replica) -> tuple[Position, Offset] | None:
     visible = max(log.log_start, min(replica.start_goal, replica.commit.offset))
     position = log.base_below(max(visible, replica.local_goal), replica.commit)
     return (position, visible) if position != log.start() or visible > log.log_start else None
+
+
+def _count_expired(replica: Replica) -> int:
+    return replica.log.chain.at_offset(max(replica.start_goal, replica.local_goal))
 
 
 def _some_steps(job: Job[R], count: int) -> Job[tuple[R] | None]:

@@ -256,6 +256,12 @@ class CompactionRounds:
             self._spawn(self._search())
         self._begin_passes()
 
+    def delay_s(self) -> float:
+        """The longest time for which a due log has waited. A pass in progress counts only if it is a retry."""
+        running = set(self._passes.values()) - self._unfinished
+        since = next((at for tp, at in self.due_since.items() if tp not in running), None)
+        return 0.0 if since is None else self._clock.seconds() - since
+
     def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         Deferred.fromCoroutine(work).addErrback(
             lambda failure: self.log.failure("selecting a log for compaction failed", failure)
@@ -344,7 +350,6 @@ class CompactionRounds:
         begin = partial(
             CompactionPass, map_bytes=map_bytes, is_retry=tp in self._unfinished, over=partial(over.callback, None)
         )
-        self._unfinished.add(tp)
         if self._cleaner.call_replica(replica, begin, self._cleaner, replica, due.gain.segments, now_ms, policy):
             await over
         await self._turns.next()
@@ -352,6 +357,8 @@ class CompactionRounds:
             self._forget(tp)
             if due := self._assess(tp, self._now_ms()):
                 self._enqueue(tp, due)
+        else:
+            self._unfinished.add(tp)
 
     def _assess(self, tp: TopicPartition, now_ms: int) -> _Due | None:
         """Estimate the benefit of compacting a partition; None if no pass is due on this node."""

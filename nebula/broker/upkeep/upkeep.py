@@ -16,6 +16,8 @@ from nebula.broker.replicas.appends import MARKS
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.rounds import visit_slowly
+from nebula.broker.services.problems import HealthProblem
+from nebula.broker.upkeep.backlogs import Backlogs
 from nebula.broker.upkeep.cleaner import Cleaner, Guard
 from nebula.broker.upkeep.compaction import CompactionRounds
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
@@ -38,9 +40,11 @@ class Upkeep:
         every_s: float,
         state: Callable[[], ClusterState],
         consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
+        queued_files: Callable[[], int] = lambda: 0,
     ) -> None:
         """`every_s`: between two rounds of retention. `state`: what the controller has decided.
-        `consumed` asks the coordinators of groups what these still need."""
+        `consumed` asks the coordinators of groups what these still need.
+        `queued_files` counts the tasks of the thread that writes small files."""
         replicas, call_replica = host.replicas, host.drain.call_replica
         self._replicas = replicas
         self._clock = clock
@@ -50,12 +54,15 @@ class Upkeep:
         self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock)
         self._scrubber = Scrubber(jobs, replicas.groups.values, call_replica, min(every_s, ROUND_S))
         self._producers = ProducerExpiry(clock)
+        self._queued_files = queued_files
+        self.backlogs = Backlogs(replicas.me.node, clock.seconds, self._backlog_sizes, self.compaction.delay_s)
         replicas.listen(self.cleaner)
 
     def tick(self, current: bool) -> None:
         """`current`: has this node applied all that was decided before its start? Only then it knows what may go."""
         self._scrubber.tick(hurry=not current)
         self.cleaner.begin_moves()
+        self.backlogs.tick()
         if current:
             configs = self._state().cluster_configs
             self._producers.tick(self._replicas.groups.values(), self._clock.seconds(), configs)
@@ -69,6 +76,21 @@ class Upkeep:
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
         yield from self.retention.deleted_jobs.samples()
+        yield from self.backlogs.samples()
+
+    def problems(self) -> Iterator[HealthProblem]:
+        yield from self.retention.deleted_jobs.problems()
+        yield from self.backlogs.problems()
+
+    def _backlog_sizes(self) -> dict[str, int]:
+        replicas, segments = self._replicas.pending_removals
+        return {
+            "compaction": len(self.compaction.due_since),
+            "retention": self.cleaner.expired_segments,
+            "segment_removal": segments,
+            "replica_removal": replicas,
+            "small_files": self._queued_files(),
+        }
 
 
 EVERY_S = 10.0

@@ -214,6 +214,12 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (f"nebula_disk_full{{{NODE}}}", "full: {{instance}}"),
         (f"nebula_log_damaged{{{NODE}}}", "corrupt replicas: {{instance}}"),
     ), "Both should be zero."),
+    Panel("Background backlogs", "short", (
+        (f"nebula_backlog{{{NODE}}}", "{{work}}: {{instance}}"),
+    ), "Logs, segments, replicas or files that wait. Each backlog should return to zero."),
+    Panel("Compaction delay", "s", (
+        (f"nebula_compaction_delay_seconds{{{NODE}}}", "{{instance}}"),
+    ), "The longest wait of a log that is due for compaction."),
     Panel("Background scrubbing", "Bps", (
         (f"rate(nebula_scrubbed_bytes_total{{{NODE}}}[$__rate_interval])", "{{instance}}"),
     ), "Old segments are reread and verified against their checksums."),

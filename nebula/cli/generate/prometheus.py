@@ -95,6 +95,8 @@ ALERTS: tuple[tuple[str, str, str, str], ...] = (
      "{{ $value }} jobs of the group {{ $labels.group }} are waiting for a retry. Read the logs of its workers."),
     ("NebulaJobsLost", _health_problem("lost_jobs"), "1m",
      "Retention has deleted unfinished jobs of share group {{ $labels.about }}. Run `nebula doctor`."),
+    ("NebulaBacklogGrows", _health_problem("backlog"), "10m",
+     "Compaction, retention or other background work of {{ $labels.about }} does not keep up. Run `nebula doctor`."),
     ("NebulaLongTurns", 'nebula_trouble{kind="turn"}', "1m",
      "The event loop of {{ $labels.about }} was busy for over 0.5 s, so it may lose its leaderships. "
      "`nebula doctor` shows the cause."),

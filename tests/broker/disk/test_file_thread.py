@@ -35,7 +35,9 @@ class ThreadTests(SynchronousTestCase):
 
         for number in range(3):
             self.thread.submit(partial(work, number), self.seen.append)
+        self.assertEqual(self.thread.queued, 3)
         self.turn_until(3)
+        self.assertEqual(self.thread.queued, 0)
         self.assertEqual(worked, [(n, "nebula-background") for n in range(3)])
         self.assertEqual(self.seen, [None] * 3)
 

@@ -135,7 +135,7 @@ class FileRemovalTests(SynchronousTestCase):
             node.tick()
             node.tick()
             self.assertEqual((self.left(), len(node.ballots.ballots)), (left, MANY))
-            self.assertEqual(background.run(), 1)
+            self.assertEqual((node.replicas.pending_removals, background.run()), ((left, 0), 1))
         self.assertEqual((self.left(), len(node.ballots.ballots), node.replicas.is_changing), (0, 0, False))
 
     def test_nothing_waits_for_a_removal(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep import compaction
+from nebula.broker.upkeep.backlogs import MAX_COMPACTION_DELAY_S
 from nebula.broker.upkeep.cleaner import MAX_MOVES
 from nebula.broker.upkeep.compaction import SLOTS
 from nebula.cluster.commands import DeleteTopic
@@ -29,6 +30,9 @@ class SteppedCase(SynchronousTestCase):
         self.node.segments(*[0] * segments, topic=name)
         return self.node.replica(name)
 
+    def backlog(self, work):
+        return {sample[:2]: sample[2] for sample in self.node.upkeep.samples()}["nebula_backlog", (work,)]
+
     def run_jobs(self, until=lambda: False):
         """Run the queued jobs in order, without any tick."""
         self.node.settle()
@@ -42,7 +46,7 @@ class CompactionTests(SteppedCase):
         """If this failed, a node would compact one log for each log.cleaner.backoff.ms."""
         replicas = [self.create(f"t{number}") for number in range(10)]
         self.node.maintain()
-        self.assertEqual((len(self.node.upkeep.compaction.due_since), len(self.steps.jobs)), (10, len(SLOTS)))
+        self.assertEqual((self.backlog("compaction"), len(self.steps.jobs)), (10, len(SLOTS)))
         self.run_jobs()
         self.assertEqual(
             ([each.log.compacted for each in replicas], self.node.upkeep.compaction.due_since), ([4] * 10, {})
@@ -94,6 +98,23 @@ class CompactionTests(SteppedCase):
             self.run_jobs()
             self.assertEqual((large.log.log_start, large.log.compacted), (start, compacted))
 
+    def test_a_long_wait_is_reported(self):
+        """If this failed, an erasure would be late unnoticed, or a long pass alone would be reported."""
+        self.patch(compaction, "SLOTS", SLOTS[:1])
+        self.create("a")
+        for _ in range(2):
+            self.node.maintain(MAX_COMPACTION_DELAY_S)
+        self.assertEqual([*self.node.upkeep.problems()], [])
+        self.create("b")
+        for _ in range(2):
+            self.node.maintain(MAX_COMPACTION_DELAY_S)
+        self.assertEqual(
+            [each["text"] for each in self.node.upkeep.problems()],
+            ["n1 has 2 logs to compact. One has waited for 60 minutes."],
+        )
+        self.run_jobs()
+        self.assertEqual([*self.node.upkeep.problems()], [])
+
     def test_a_pass_that_is_given_up_leaves_no_file(self):
         """If this failed, records would stay in a rewritten file after their deletion."""
         large = self.create("large", 40)
@@ -122,9 +143,9 @@ class RetentionTests(SteppedCase):
         other = self.create("other", cleanup_policy="delete")
         self.node.now_ms += 2000
         self.node.maintain()
-        self.assertEqual((len(self.steps.jobs), self.node.upkeep.cleaner.moves), (MAX_MOVES, len(expired)))
+        self.assertEqual((len(self.steps.jobs), self.backlog("retention")), (MAX_MOVES, 2 * len(expired)))
         deleted = other.delete_records(2)
         self.run_jobs(lambda: deleted.called)
         self.assertLessEqual(sum(each.log.log_start > 0 for each in expired), 2 * MAX_MOVES)
         self.run_jobs()
-        self.assertEqual(({each.log.log_start for each in expired}, self.node.upkeep.cleaner.moves), ({4}, 0))
+        self.assertEqual(({each.log.log_start for each in expired}, self.backlog("retention")), ({4}, 0))
