@@ -1,4 +1,4 @@
-"""The longest turns of the nodes' event loops, for `traffic.py --turns`.
+"""The longest turns of the nodes' event loops, for `traffic.py --turns` and `grown.py`.
 
 A turn is the work between two waits. The fast path serves clients during a wait, so its work is part of no turn.
 Turns are measured in CPU time of the reactor's thread. Other processes raise that only by emptying the CPU's caches.
@@ -16,7 +16,7 @@ import sys
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from statistics import median
 from types import FrameType
@@ -85,16 +85,25 @@ class TurnRecorder:
             self._collection_s += time.thread_time() * (1 if phase == "stop" else -1)
 
 
+def read_turns(folder: Path) -> Iterator[Turn]:
+    """The long turns that the nodes in `folder` have recorded, without the start of each process."""
+    for path in folder.glob("*.turns"):
+        yield from (Turn(*json.loads(line)) for line in path.read_text().split("\n")[1:-1])
+
+
 def report_turns(folder: Path, begin: float, end: float) -> Iterator[str]:
     """The lines of a table of the long turns that the nodes in `folder` have recorded between two monotonic times."""
+    return tabulate_turns((turn for turn in read_turns(folder) if begin <= turn.at <= end), end - begin, GOAL_MS)
+
+
+def tabulate_turns(turns: Iterable[Turn], seconds: float, goal_ms: float) -> Iterator[str]:
+    """The lines of a table of the turns of a period, by their causes."""
     by_cause: dict[str, list[float]] = defaultdict(list)
-    for path in folder.glob("*.turns"):
-        for turn in (Turn(*json.loads(line)) for line in path.read_text().split("\n")[:-1]):
-            if begin <= turn.at <= end:
-                by_cause[turn.cause].append(turn.cpu_ms)
-    too_long = Counter(cause for cause, times in by_cause.items() for cpu_ms in times if cpu_ms > GOAL_MS)
-    yield f"{too_long.total()} turns of all nodes took more than {GOAL_MS:g} ms of CPU time in {end - begin:.0f} s"
-    yield f"{'max':>7}{'median':>7}{f'>{RECORDED_MS:g} ms':>7}{f'>{GOAL_MS:g} ms':>7}  cause"
+    for turn in turns:
+        by_cause[turn.cause].append(turn.cpu_ms)
+    too_long = Counter(cause for cause, times in by_cause.items() for cpu_ms in times if cpu_ms > goal_ms)
+    yield f"{too_long.total()} turns of all nodes took more than {goal_ms:g} ms of CPU time in {seconds:.0f} s"
+    yield f"{'max':>7}{'median':>7}{f'>{RECORDED_MS:g} ms':>7}{f'>{goal_ms:g} ms':>7}  cause"
     for cause, times in sorted(by_cause.items(), key=lambda row: -max(row[1]))[:MAX_CAUSES]:
         yield f"{max(times):7.1f}{median(times):7.1f}{len(times):7}{too_long[cause]:7}  {cause}"
 

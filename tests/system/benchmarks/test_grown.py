@@ -1,0 +1,55 @@
+"""The benchmark of a grown cluster, at a tiny scale."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from tests.support.tools import need, run
+from tests.system.benchmarks.test_compare import BENCHMARKS
+
+TIER = "full"
+NEEDS = ("go",)
+
+SCRIPT = str(BENCHMARKS / "grown.py")
+
+
+class GrownTests(SynchronousTestCase):
+    def test_the_benchmark_gives_figures(self) -> None:
+        """If this failed, a phase or a kind of client would be missing from the figures of a grown cluster."""
+        need("go")
+        results = Path(self.mktemp()).resolve()
+        with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
+        options = ["--nodes", "3", "--scale", "0.01", "--seconds", "2", "--json", str(results)]
+        run([*with_caches, sys.executable, SCRIPT, *options], seconds=600)
+        [result] = json.loads(results.read_text())
+        phases = ["alone", "topics", "joining", "steady", "changes", "deletion", "restart"]
+        self.assertEqual((list(result["timeline_ms"]), result["missing"]), (phases, 0))
+        grown = result["phases"]["grown"]
+        self.assertEqual([heading for heading, value in grown.items() if value is None], [])
+        for heading in (
+            "  end-to-end p99",
+            "cores: nodes",
+            "  records consumed/s",
+            "  jobs/s",
+            "  producers' logins/s",
+        ):
+            self.assertGreater(grown[heading], 0, heading)
+
+    def test_bad_options_are_refused_before_measuring(self) -> None:
+        """If this failed, a mistyped option would give a traceback after minutes."""
+        for options, reason in (
+            ("--scale 0", "must be positive"),
+            ("--scale 1e9", "open files"),
+            ("--systems kafka --nodes 3", "one node only"),
+            ("--systems nats", "is not one of"),
+            ("--scale 0.01 --json missing/results.json", "cannot write"),
+        ):
+            command = [sys.executable, SCRIPT, *options.split()]
+            refused = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+            self.assertEqual(refused.returncode, 2, refused.stderr)
+            self.assertIn(reason, refused.stderr)
