@@ -6,6 +6,7 @@ elsewhere from hints that their nodes send when leadership changes. A hint that 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
 
@@ -436,8 +437,8 @@ NOTICE_S = 0.05
 """How long to wait for a peer's liveness response. A live one responds in a millisecond or two."""
 DECISION_S = 0.25
 """How long to wait for the controller's response, without which recently created or grown topics are unknown."""
-MAX_WAITS = 1000
-"""The maximum number of waits; further ones fire immediately. Each is checked whenever a leader changes."""
+WAITS_PER_TURN = 250
+"""The waits that are checked in one reactor turn. Each is checked whenever a leader changes."""
 
 
 class PeerCheck:
@@ -522,17 +523,20 @@ class PeerCheckRound:
 
 
 class BoundedWaits:
-    """Checks that wait to become true."""
+    """Checks that wait to become true. Their number is bounded by the requests in flight."""
 
     def __init__(self, reactor: Clock) -> None:
         self._reactor = reactor
         self._waits: dict[Deferred[None], Callable[[], bool]] = {}
-        self._look_soon = Once(partial(at_turn_end, reactor), self._check)
+        self._look_soon = Once(partial(at_turn_end, reactor), self._begin_pass)
+        self._unchecked: deque[Deferred[None]] = deque()
+        """The rest of the current pass."""
+        self._needs_pass = False
 
     def wait(self, check: Callable[[], bool], seconds: float) -> Deferred[None]:
         """Fires when `check` is true after a change, or when `seconds` are over; it never fails."""
         done: Deferred[None] = Deferred()
-        if len(self._waits) >= MAX_WAITS or check():
+        if check():
             done.callback(None)
             return done
         self._waits[done] = check
@@ -550,8 +554,20 @@ class BoundedWaits:
         if self._waits:
             self._look_soon()
 
-    def _check(self) -> None:
-        for done in [done for done, check in self._waits.items() if check()]:
+    def _begin_pass(self) -> None:
+        self._needs_pass = True
+        if not self._unchecked:
+            self._check_some()
+
+    def _check_some(self) -> None:
+        if not self._unchecked:
+            self._unchecked, self._needs_pass = deque(self._waits), False
+        some = [self._unchecked.popleft() for _ in range(min(len(self._unchecked), WAITS_PER_TURN))]
+        if self._unchecked:
+            self._reactor.callLater(0, self._check_some)
+        elif self._needs_pass:
+            self._reactor.callLater(0, self._begin_pass)
+        for done in [done for done in some if done in self._waits and self._waits[done]()]:
             self._end(done)
 
     def _end(self, done: Deferred[None]) -> None:

@@ -8,7 +8,8 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.control.view import DECISION_S, MAX_WAITS, NOTICE_S, BoundedWaits, PeerCheck
+from nebula.broker.control import view
+from nebula.broker.control.view import DECISION_S, NOTICE_S, WAITS_PER_TURN, BoundedWaits, PeerCheck
 from tests.support.simulator.calls import calls_through
 
 TIER = "quick"
@@ -42,11 +43,24 @@ class BoundedWaitsTests(SynchronousTestCase):
         self.clock.advance(0.2)
         self.successResultOf(done)
 
-    def test_too_many_are_not_kept(self) -> None:
-        """Broken: clients that ask again and again make every leader change slower without bound."""
-        for _ in range(MAX_WAITS):
-            self.waits.wait(lambda: False, 5)
-        self.successResultOf(self.waits.wait(lambda: False, 5))
+    def test_thousands_wait_and_are_checked_in_turns(self) -> None:
+        """If this failed, clients that reconnect together would be answered from an old cluster state,
+        or each leader change would stall the node."""
+        turns, checks = [], []
+        self.patch(view, "at_turn_end", lambda _clock, call: turns.append(call))
+        waits = BoundedWaits(self.clock)
+        waiting = [waits.wait(lambda: checks.append(1) or self.true, 5) for _ in range(8 * WAITS_PER_TURN)]
+        self.assertFalse(any(each.called for each in waiting))
+        self.patch(self.clock, "callLater", lambda _seconds, call: turns.append(call))
+        waits.changed()
+        while turns:
+            checks.clear()
+            turns.pop(0)()
+            self.assertLessEqual(len(checks), WAITS_PER_TURN)
+            if not self.true:  # a change during a pass concerns the waits that it has already checked
+                self.true = True
+                waits.changed()
+        self.assertTrue(all(each.called for each in waiting))
 
 
 class PeerCheckTests(SynchronousTestCase):
