@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults, maybeDeferred
+from twisted.logger import Logger
 
 from nebula import wire
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of, message_of
@@ -180,6 +181,11 @@ class Rows:
             data += encoded.data
             size += sum(map(len, encoded.data))
             if size > MAX_BYTES:
+                Logger().warn(
+                    "closing a connection: the response to its request of API {api} would exceed {mib} MiB",
+                    api=request.api_key,
+                    mib=MAX_BYTES >> 20,
+                )
                 raise CloseConnection
             response = response or part
             await turns.next()

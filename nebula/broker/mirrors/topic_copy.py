@@ -139,6 +139,8 @@ class TopicCopy:
         """The matching topics that were promoted earlier, and stay open."""
         self.switched_back: set[str] = set()
         """The promoted topics that the source has taken over again."""
+        self._last_promoted = ""
+        """The last promoted topic that a round has compared, if it could not compare all."""
         self.configs: dict[str, CopiedConfigs] = {}
         """The configs of each mirrored topic, as last read. The topic that was read longest ago comes first."""
         self.compaction = CompactionChanges()
@@ -224,16 +226,20 @@ class TopicCopy:
     async def _compare_promoted(self, promoted: set[str], found: Comparison) -> set[str]:
         """Report and return the promoted topics that the source has taken over again.
         Their newer records are there, and are not copied."""
-        switched_back = set()
-        names = sorted(promoted)[: None if found.is_complete else CONFIGS_PER_ROUND]
+        order = sorted(promoted, key=lambda name: (name <= self._last_promoted, name))
+        names = order[: None if found.is_complete else CONFIGS_PER_ROUND]
+        if len(names) < len(order):  # the next round continues here
+            self._last_promoted = names[-1]
+        switched_back = (self.switched_back & promoted).difference(names)
         describe = self._client.core.admin.configs
         outcomes = await concurrently([partial(self._client.call, partial(describe, name)) for name in names])
         for name, described in zip(names, outcomes, strict=True):
             if isinstance(described, Exception):
                 found.add("topics", f"promoted earlier, and not compared ({describe_error(described)})", name)
             elif PROMOTED in described and described[PROMOTED].value == self._peers.cluster_id:
-                found.add("topics", "switched back to the source, and not mirrored without --readopt", name)
                 switched_back.add(name)
+        for name in sorted(switched_back):
+            found.add("topics", "switched back to the source, and not mirrored without --readopt", name)
         return switched_back
 
     def _filled_by(self, name: str) -> str:

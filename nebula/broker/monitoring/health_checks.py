@@ -9,7 +9,7 @@ may report the same problem with these.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -37,8 +37,8 @@ from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, format_count
 from nebula.model import NodeName, Offset, TopicPartition
 from nebula.records.letters import resend_group
 
-MAX_PROBLEMS_PER_KIND = 20
-"""The maximum number of problems of one kind that a node reports."""
+MAX_PROBLEMS_PER_KIND, MAX_EXAMINED_PROBLEMS = 20, 200
+"""The problems of one check that a node lists, and those from which it chooses them. The others are counted."""
 CHECK_INTERVAL_S = 10.0
 DISK_WARNING_RATIO = 0.9
 """The disk usage from which a disk counts as filling up."""
@@ -91,6 +91,22 @@ def disk_usage_problems(
 def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[HealthProblem]:
     """Yield a problem for each member that `ForeignPeers` has rejected."""
     return (health_problem("peer", *each) for each in rejections)
+
+
+def _limited(problems: Iterable[HealthProblem], node: NodeName) -> list[HealthProblem]:
+    """The first problems of a check, or else its worst ones and, for each kind, one that counts the others."""
+    found = list(islice(problems, MAX_EXAMINED_PROBLEMS))
+    if len(found) <= MAX_PROBLEMS_PER_KIND:
+        return found
+    at_least = "at least " if len(found) == MAX_EXAMINED_PROBLEMS else ""
+    found.sort(key=lambda each: (each["status"] != "bad", each.get("minor", False)))
+    listed, others = found[:MAX_PROBLEMS_PER_KIND], found[MAX_PROBLEMS_PER_KIND:]
+    for kind, count in Counter(each["kind"] for each in others).items():
+        worst = next(each for each in others if each["kind"] == kind)
+        text = f"{node} has {at_least}{format_count(count, 'more problem')} of the kind {kind!r}."
+        todo = "Solve the listed problems; the next ones are then shown."
+        listed.append({**worst, "about": f"(others on {node})", "text": text, "todo": todo})
+    return listed
 
 
 def describe_inactive_group(group: AnyGroup, lags: Sequence[PartitionLag], now_ms: int) -> str | None:
@@ -189,7 +205,7 @@ class HealthChecks:
             self._event_loop_stalls,
             *self._others(),
         )
-        return [problem for kind in kinds for problem in islice(kind(), MAX_PROBLEMS_PER_KIND)]
+        return [problem for kind in kinds for problem in _limited(kind(), self._me)]
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: one series per problem, and the values that the checks use."""

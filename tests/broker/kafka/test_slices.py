@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from twisted.internet.defer import Deferred
+from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
@@ -75,7 +76,9 @@ class SliceTests(SynchronousTestCase):
     def test_an_answer_that_grows_too_large(self) -> None:
         """Broken: one request for everything, a hundred times over, takes the node's memory."""
         self.patch(slices, "MAX_BYTES", 1000)
-        self.failureResultOf(self.end(self.ask(450)), CloseConnection)
+        with capturedLogs() as events:
+            self.failureResultOf(self.end(self.ask(450)), CloseConnection)
+        self.assertIn("would exceed", formatEvent(events[0]))
 
     def end(self, done: Deferred[Any]) -> Deferred[Any]:
         for _ in range(9):

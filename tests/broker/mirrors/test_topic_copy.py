@@ -1,6 +1,7 @@
 """Which topics a mirror creates or adopts, and which configs it gives them."""
 
 from nebula.broker.mirrors import topic_copy
+from nebula.broker.mirrors import topic_copy
 from nebula.broker.mirrors.calls import check_continuation
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import FENCED
@@ -58,6 +59,19 @@ class SelectionTests(TopicCase):
         self.follow(topics="orders", readopt=True)
         self.assertEqual((self.problems(), self.status()["unmirrored_topics"]), ("", 0))
         self.assertEqual((self.mirrored(), self.configs("bills")), ({"orders"}, {PROMOTED: "the-source"}))
+
+    def test_every_promoted_topic_is_compared_in_turn(self):
+        """If this failed, a switch back would go unreported for all but the first promoted topics."""
+        self.patch(topic_copy, "CONFIGS_PER_ROUND", 1)
+        self.source.create("bills")
+        self.follow()
+        self.assertTrue(self.promote())
+        self.follow()
+        self.source.topics["orders"].configs[PROMOTED] = self.mirrors.cluster_id
+        self.next_round()
+        for _ in range(3):
+            self.next_round()
+            self.assertIn("since the switch back to the source: orders", self.problems())
 
     def test_no_note_without_a_reason(self):
         """If this failed, the status would warn of schemas or leftovers that do not exist, or miss a leftover."""

@@ -112,7 +112,16 @@ class ProblemKindTests(SynchronousTestCase):
         many = listing(*[("fitness", "n1", "", "")] * 99)
         self.assertEqual(
             self.found(unfit=many, others=listing(listing(health_problem("tier", "t", "", "")))),
-            ["fitness n1 warn"] * MAX_PROBLEMS_PER_KIND + ["tier t warn"],
+            ["fitness n1 warn"] * MAX_PROBLEMS_PER_KIND + ["fitness (others on n1) warn", "tier t warn"],
+        )
+
+    def test_no_problem_is_omitted_silently(self):
+        """If this failed, twenty warnings would hide a failure from `doctor`, or another kind from its alert."""
+        warnings = [health_problem("tier", "t", "", "")] * (MAX_PROBLEMS_PER_KIND + 1)
+        late = health_problem("store", "s", "", ""), health_problem("tier", "u", "", "", bad=True)
+        found = self.found(others=listing(listing(*warnings, *late)))
+        self.assertEqual(
+            [found[0], *found[-2:]], ["tier u bad", "tier (others on n1) warn", "store (others on n1) warn"]
         )
 
 

@@ -30,7 +30,7 @@ RESTORED = 256 << 10
 """Bytes that are read at a start: more than the events take that are kept in memory."""
 SNAPSHOT_S = 60.0
 MAX_EVENTS = 5_000
-"""The maximum number of events in one history response."""
+"""The maximum number of events in one history response. The rest of its period is a gap."""
 SLICE = 500
 """Lines that are read before the reactor has its turn."""
 EVENT_TYPES = get_type_hints(Event) | {"ts": int | float}
@@ -189,6 +189,9 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
             continue
         if at > since and kind == "e" and len(events) < MAX_EVENTS:
             events.append(value)
+        elif at > since and kind == "e":
+            gaps.append((at, until))
+            break
         elif at <= since and kind == "s":
             led = {(topic, index): None for topic, indices in value.items() for index in indices}
         elif at <= since and kind == "b":

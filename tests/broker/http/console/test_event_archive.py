@@ -130,7 +130,8 @@ class MemoryTests(SynchronousTestCase):
         self.assertEqual(os.stat(f"{self.path}.old").st_mode & 0o777, 0o600)
         self.assertEqual([event["ts"] for event in self.past(1001, 1002).events], [1002])
         self.patch(event_archive, "MAX_EVENTS", 2)
-        self.assertEqual(len(self.past(1000, 1009).events), 2)
+        found = self.past(1000, 1009)
+        self.assertEqual((len(found.events), found.gaps[-1:]), (2, [(1003, 1009)]))
 
     def test_cost(self) -> None:
         """Broken: a long memory is read in one piece, and the reactor waits for it."""

@@ -76,7 +76,7 @@ const USERS = [
 function Users() {
   const { value } = useWatch("/api/users?rows=1");
   return html`<${List} path="/api/users" columns=${USERS} id=${(row) => row.user} sort="user" what="users" />
-    ${value?.other_quotas.length > 0 && html`<div class="gap"></div><${Sheet} title="Other quotas"><dl class="pairs">${value.other_quotas.map((row) => html`<dt>${row.for}</dt><dd>${limits(row.quotas)}</dd>`)}</dl></${Sheet}>`}
+    ${value?.other_quotas.length > 0 && html`<div class="gap"></div><${Sheet} title="Other quotas" more=${value.other_quotas.length >= 100 ? "the first 100" : ""}><dl class="pairs">${value.other_quotas.map((row) => html`<dt>${row.for}</dt><dd>${limits(row.quotas)}</dd>`)}</dl></${Sheet}>`}
     <p class="soft" style="margin-top:14px">These commands change users and quotas:</p><${Command} text="nebula user --help; nebula quota --help" />`;
 }
 
