@@ -18,6 +18,8 @@ from peers.loads import TICKS, cpu_s, memory_mb
 SCRAPE_TIMEOUT_S = 10.0
 """Prometheus' default."""
 BACKLOGS = (
+    "nebula_backlog",
+    "nebula_compaction_delay_seconds",
     "nebula_partitions_without_leader",
     "nebula_raft_match_lag",
     "nebula_publishes_waiting",
@@ -28,7 +30,7 @@ BACKLOGS = (
     "nebula_group_lag_seconds",
 )
 """The metrics of work that waits. A release that lacks one has no figure for it."""
-BACKLOG_SERIES = re.compile(rf"^({'|'.join(BACKLOGS)})(?:{{.*}})? (\S+)$", re.MULTILINE)
+BACKLOG_SERIES = re.compile(rf"^({'|'.join(BACKLOGS)})(?:{{work=\"(\w+)\"}}|{{.*}})? (\S+)$", re.MULTILINE)
 
 
 class Usage(NamedTuple):
@@ -48,7 +50,7 @@ class Scrape(NamedTuple):
     at: float
     seconds: float
     backlogs: dict[str, float] | None
-    """The largest series of each backlog; None if the node did not respond."""
+    """The largest series of each metric and kind of `work`; None if the node did not respond."""
 
 
 class UsageMonitor:
@@ -85,7 +87,8 @@ def scrape(url: str) -> Scrape:
     except (OSError, HTTPException):
         return Scrape(at, time.monotonic() - began, None)
     seconds, backlogs = time.monotonic() - began, dict[str, float]()
-    for name, value in BACKLOG_SERIES.findall(text):
+    for metric, work, value in BACKLOG_SERIES.findall(text):
+        name = f"{metric}: {work}" if work else metric
         backlogs[name] = max(backlogs.get(name, 0.0), float(value))
     return Scrape(at, seconds, backlogs)
 

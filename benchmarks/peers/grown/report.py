@@ -9,7 +9,6 @@ from math import inf
 from typing import Any
 
 from peers.grown.clients import CrowdCounts, Timing
-from peers.grown.monitors import BACKLOGS
 from peers.grown.scenario import ALONE, GROWN_PHASES, RESTART, Phase, Run
 from peers.traffic.turns import RECORDED_MS, Turn, tabulate_turns
 
@@ -75,7 +74,7 @@ def _figures(run: Run, phase: Phase) -> Figures:
         if begin <= change.at < end:
             figures[heading] = max(figures.get(heading) or 0.0, change.seconds)
         figures.setdefault(heading, None)
-    for name in BACKLOGS:
+    for name in sorted({name for each in run.scrapes for name in each.backlogs or ()}):
         values = (each.backlogs[name] for each in scrapes if each.backlogs and name in each.backlogs)
         figures[name] = max(values, default=None)
     return figures

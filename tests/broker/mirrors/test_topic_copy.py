@@ -1,7 +1,6 @@
 """Which topics a mirror creates or adopts, and which configs it gives them."""
 
 from nebula.broker.mirrors import topic_copy
-from nebula.broker.mirrors import topic_copy
 from nebula.broker.mirrors.calls import check_continuation
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import FENCED

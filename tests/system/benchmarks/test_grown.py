@@ -31,6 +31,7 @@ class GrownTests(SynchronousTestCase):
         self.assertEqual((list(result["timeline_ms"]), result["missing"]), (phases, 0))
         grown = result["phases"]["grown"]
         self.assertEqual([heading for heading, value in grown.items() if value is None], [])
+        self.assertLessEqual({"nebula_backlog: compaction", "nebula_group_lag_seconds"}, grown.keys())
         for heading in (
             "  end-to-end p99",
             "cores: nodes",
