@@ -31,6 +31,9 @@ from nebula.broker.settings import NodeSettings
 from nebula.model import GroupID, NebulaError, Voter
 from nebula.raft import RaftSettings
 
+MAX_TICK_DELAY = 0.4
+"""Election timeouts for which a tick waits for peers' messages. Heartbeats must still leave in time."""
+
 
 class ReplicaService(NodeService):
     """Runs the Raft groups that have a replica in the data directory."""
@@ -52,7 +55,8 @@ class ReplicaService(NodeService):
         """
         settings, reactor = env.settings, env.reactor
         self._clock, self._data, self._calls, self._after_tick = env.clock, data, peers.peer_calls, after_tick
-        self._timer = Repeated(env.clock, self._tick_groups, lambda: self.host.pause)
+        self._timer = Repeated(env.clock, self._tick_groups, lambda: self.host.pause, self._has_unread_messages)
+        self._waiting_peers, self._max_wait_s = peers.waiting_connections, MAX_TICK_DELAY * settings.election_timeout
         self.stalls = Stalls()
         """The delays of that timer."""
         self._repair_thread = env.new_thread()
@@ -92,6 +96,11 @@ class ReplicaService(NodeService):
     def startService(self) -> None:
         super().startService()
         self._timer.start()
+
+    def _has_unread_messages(self, late: float) -> bool:
+        """Whether the tick has to wait for peers' messages that have arrived. Otherwise groups would time out while
+        their heartbeats and votes wait here, and an overloaded cluster would repeat its elections without end."""
+        return bool(self._waiting_peers) and late < self._max_wait_s
 
     def _tick_groups(self, late: float) -> None:
         self.stalls.observe(late, self._clock.seconds())

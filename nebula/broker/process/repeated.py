@@ -11,8 +11,16 @@ from nebula.broker.process.turns import should_postpone
 class Repeated:
     """A call that `start` makes, and repeats until `stop`. `pause` returns each interval, in seconds."""
 
-    def __init__(self, clock: Clock, call: Callable[[float], None], pause: Callable[[], float]) -> None:
-        """`call` gets the seconds by which it comes later than it was due."""
+    def __init__(
+        self,
+        clock: Clock,
+        call: Callable[[float], None],
+        pause: Callable[[], float],
+        must_wait: Callable[[float], bool] = lambda _late: False,
+    ) -> None:
+        """`call` gets the seconds by which it comes later than it was due.
+        So does `must_wait`, which can postpone it from turn to turn."""
+        self._must_wait = must_wait
         self._clock = clock
         self._call = call
         self._pause = pause
@@ -39,7 +47,7 @@ class Repeated:
         self._timer = self._clock.callLater(pause, self._run)
 
     def _run(self) -> None:
-        if should_postpone(self._clock, self._due):
+        if self._must_wait(self._clock.seconds() - self._due) or should_postpone(self._clock, self._due):
             self._timer = self._clock.callLater(0, self._run)
             return
         now = self._clock.seconds()

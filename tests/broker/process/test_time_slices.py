@@ -1,6 +1,7 @@
 """Hot path rule 6: whatever arrives at once, a turn is bounded by time, and nothing is lost or reordered."""
 
 import socket
+from functools import partial
 from select import EPOLLIN
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -10,12 +11,14 @@ from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
+from nebula.broker.components.replicas import ReplicaService
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network.peer_frames import MessageEncoder
 from nebula.broker.network.peers import PeerProtocol
 from nebula.broker.network.transport import ACCEPTS_PER_EVENT, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import close_reactor
+from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.levels import NEWEST
 from nebula.model import START, Voter
@@ -70,6 +73,22 @@ class QueueTests(SynchronousTestCase):
         """If this failed, a scan of all connections would stall the node, or skip some."""
         SlicedQueue(self.clock).visit(range(10), self.clock.work, lambda: self.clock.work("end"))
         self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9, "end"]])
+
+
+class RaftTimerTests(SynchronousTestCase):
+    def test_a_tick_waits_for_unread_messages(self):
+        """If this failed, an overloaded cluster would repeat its elections without end, or send no heartbeats."""
+        clock, ticks = WorkClock(), []
+        service = SimpleNamespace(_waiting_peers=SlicedQueue(clock), _max_wait_s=0.4)
+        Repeated(clock, ticks.append, lambda: 0.1, partial(ReplicaService._has_unread_messages, service)).start()
+        clock.callLater = lambda delay, *call: Clock.callLater(clock, max(delay, 0.001), *call)
+        service._waiting_peers.add(lambda: None)
+        clock.pump([0.125] * 3)
+        self.assertEqual(ticks, [])
+        clock.pump([0.125] * 3)
+        clock.end_turn()
+        clock.advance(0.125)
+        self.assertEqual([round(late, 3) for late in ticks], [0.4, 0.275])
 
 
 class ConnectionTests(SynchronousTestCase):
