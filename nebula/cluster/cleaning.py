@@ -21,8 +21,9 @@ compacted, so the active segment ends by that age.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from nebula.cluster.configs import INT64_MAX, UNRECONCILED, effective_config, is_being_promoted, is_tiered
 from nebula.model import Offset
@@ -40,6 +41,38 @@ class SegmentSummary(NamedTuple):
     size: int
     newest_ms: int
     """The largest timestamp of its records; -1 if it has none."""
+
+
+class SegmentSummaries(Sequence[SegmentSummary]):
+    """The summaries of a log's segments, each made when it is needed. A log may have tens of thousands."""
+
+    def __init__(self, offsets: Callable[[int], tuple[Offset, Offset]], sizes: list[int], times_ms: list[int]) -> None:
+        """`offsets` returns the base and the end of the segment with a number."""
+        self._offsets = offsets
+        self.sizes = sizes
+        self.times_ms = times_ms
+
+    @classmethod
+    def of(cls, pieces: Sequence[SegmentSummary]) -> SegmentSummaries:
+        if isinstance(pieces, SegmentSummaries):
+            return pieces
+        return cls(lambda n: pieces[n][:2], [each.size for each in pieces], [each.newest_ms for each in pieces])
+
+    def __len__(self) -> int:
+        return len(self.sizes)
+
+    def __getitem__(self, number: Any) -> Any:
+        if isinstance(number, slice):
+            return [self[each] for each in range(len(self))[number]]
+        return SegmentSummary(*self._offsets(number), self.sizes[number], self.times_ms[number])
+
+    def count_before(self, offset: Offset) -> int:
+        """The number of segments that end at `offset` or earlier."""
+        return bisect_right(self, offset, key=lambda piece: piece.end)
+
+    def count_older(self, time_ms: int) -> int:
+        """The number of segments before the first that has a record of `time_ms` or later."""
+        return next((number for number, newest in enumerate(self.times_ms) if newest >= time_ms), len(self))
 
 
 class NeededOffsets(NamedTuple):
@@ -100,14 +133,15 @@ def new_start(
     pieces: Sequence[SegmentSummary], high: Offset, now_ms: int, policy: RetentionConfig, needs: NeededOffsets
 ) -> Offset:
     """The new log start: the first piece's base if nothing is deleted. The last of `pieces` is the active segment."""
-    count = _ended(pieces, high)
+    pieces = SegmentSummaries.of(pieces)
+    count = min(pieces.count_before(high), len(pieces) - 1)  # rule 1
     if not policy.delete or not count:
         return pieces[0].base
     due = min(count, max(_old(pieces, now_ms, policy.ms), _too_much(pieces, policy), _too_many(pieces, policy)))
     if policy.groups:
         due = _spared(pieces, due, policy.group_bytes, needs)
     if policy.consumed and needs.known and needs.every is not None:
-        due = max(due, min(count, sum(piece.end <= needs.every for piece in pieces)))
+        due = max(due, min(count, pieces.count_before(needs.every)))
     return pieces[due].base
 
 
@@ -127,28 +161,21 @@ def wants_roll(
     return active.end <= high and policy.delete and policy.ms >= 0 and 0 <= active.newest_ms < now_ms - policy.ms
 
 
-def _ended(pieces: Sequence[SegmentSummary], high: Offset) -> int:
-    """How many segments may be deleted at all (rule 1)."""
-    return sum(piece.end <= high for piece in pieces[:-1])
-
-
-def _old(pieces: Sequence[SegmentSummary], now_ms: int, limit_ms: int) -> int:
+def _old(pieces: SegmentSummaries, now_ms: int, limit_ms: int) -> int:
     """How many segments are too old.
     Compaction can leave one without records: it is deleted with the next old one behind it."""
-    count = 0
-    if limit_ms >= 0:
-        for number, piece in enumerate(pieces, 1):
-            if piece.newest_ms >= now_ms - limit_ms:
-                break
-            count = number if piece.newest_ms >= 0 else count
+    count = pieces.count_older(now_ms - limit_ms) if limit_ms >= 0 else 0
+    while count and pieces.times_ms[count - 1] < 0:
+        count -= 1
     return count
 
 
-def _too_much(pieces: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
-    count, total = 0, sum(piece.size for piece in pieces)
+def _too_much(pieces: SegmentSummaries, policy: RetentionConfig) -> int:
+    sizes = pieces.sizes
+    count, total = 0, sum(sizes)
     if policy.bytes >= 0:
-        while count < len(pieces) and total - pieces[count].size >= policy.bytes:
-            total -= pieces[count].size
+        while count < len(sizes) and total - sizes[count] >= policy.bytes:
+            total -= sizes[count]
             count += 1
     return count
 
@@ -157,15 +184,15 @@ def _too_many(pieces: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
     return max(0, len(pieces) - policy.segments) if policy.segments >= 1 else 0
 
 
-def _spared(pieces: Sequence[SegmentSummary], due: int, most_bytes: int, needs: NeededOffsets) -> int:
+def _spared(pieces: SegmentSummaries, due: int, most_bytes: int, needs: NeededOffsets) -> int:
     """How many of the first `due` segments are deleted although groups may need some of them (rule 3)."""
     if needs.known and needs.live is None:
         return due
     floor = needs.live if needs.known and needs.live is not None else pieces[0].base
-    first = min(due, sum(piece.end <= floor for piece in pieces))
-    kept = sum(piece.size for piece in pieces[first:due])
+    first = min(due, pieces.count_before(floor))
+    kept = sum(pieces.sizes[first:due])
     while first < due and 0 <= most_bytes < kept:
-        kept -= pieces[first].size
+        kept -= pieces.sizes[first]
         first += 1
     return first
 
@@ -223,14 +250,13 @@ def compaction_gain(
     `first_ms` reads the time of a piece's first batch, and returns 0 or less if there is none. It is called only where
     it matters.
     """
-    count = 0
-    while count < len(pieces) and (not policy.lag_ms or pieces[count].newest_ms <= now_ms - policy.lag_ms):
-        count += 1
-    total = sum(piece.size for piece in pieces[:count])
-    dirty = [number for number in range(count) if pieces[number].end > clean]
+    pieces = SegmentSummaries.of(pieces)
+    count = pieces.count_older(now_ms - policy.lag_ms + 1) if policy.lag_ms else len(pieces)
+    total = sum(pieces.sizes[:count])
+    dirty = range(pieces.count_before(clean), count)
     before = now_ms - policy.max_lag_ms
     overdue = policy.limited and any(0 < first_ms(number) < before for number in dirty[:TIMES_READ])
-    return CompactionGain(count, sum(pieces[number].size for number in dirty) / total if total else 0.0, overdue)
+    return CompactionGain(count, sum(pieces.sizes[dirty.start : count]) / total if total else 0.0, overdue)
 
 
 def is_due(found: CompactionGain, policy: CompactionConfig) -> bool:

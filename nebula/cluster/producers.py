@@ -337,6 +337,25 @@ class ProducerState:
             self.transactions.forget(number)
         self.size = sum(len(row) + OVERHEAD for row in self.rows.values())
 
+    def rewind(self, end: Offset, commit: Offset) -> bool:
+        """Drop the batches after `end`, to get the state for a log that begins there. Return False, and change nothing,
+        if the log's batches are needed for that.
+
+        A producer may lack batches that five later ones have displaced. Replaying the log displaces them anyway. But a
+        truncation could remove all that are remembered, so each producer needs one that is committed.
+        """
+        if self.transactions or any(next(_batches(row))[2] > commit for row in self.rows.values()):
+            return False
+        rows = list(self.rows.values())
+        self.rows.clear()
+        kept = [(row, [batch for batch in _batches(row) if batch[2] <= end]) for row in rows]
+        for row, batches in sorted((each for each in kept if each[1]), key=lambda each: each[1][-1][2]):
+            number, epoch, time_ms, _count = PRODUCER.unpack_from(row)
+            packed = row[PRODUCER.size : PRODUCER.size + len(batches) * BATCH.size]
+            self.rows[number] = PRODUCER.pack(number, epoch, time_ms, len(batches)) + packed
+        self.size = sum(len(row) + OVERHEAD for row in self.rows.values())
+        return True
+
     def numbers(self) -> frozenset[int]:
         """The ids of all remembered producers."""
         return frozenset(self.rows)

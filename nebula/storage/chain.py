@@ -381,10 +381,10 @@ class Chain:
 
     def sync_between(self, position: Position, end: Position) -> Position:
         """Sync the segments between `position` and `end`, in place. Returns up to where the chain is synced then."""
-        for number, segment in enumerate(self.rows):
-            if position < end and segment.end > position:
+        for number in range(self.at(position), len(self.rows)):
+            if position < end and self.rows[number].end > position:
                 self.view(number).file.sync()
-                position = segment.end
+                position = self.rows[number].end
         return position
 
     # ── giving up and replacing ─────────────────────────────────────────────────────────────────────────────────────

@@ -23,6 +23,7 @@ removed, the older records of its key are gone already, and no crash can bring a
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -82,7 +83,8 @@ class Compaction:
         and out of the journal."""
         limit = min(commit, self._durability.persisted, self._checkpoints.written)
         limit = min(limit, self._chain.replayed_from)
-        return [segment for segment in self._chain.rows[:-1] if segment.end <= limit]
+        rows = self._chain.rows
+        return rows[: bisect_right(rows, limit, hi=len(rows) - 1, key=lambda segment: segment.end)]
 
     def awaits_checkpoint(self) -> bool:
         """Whether there are sealed segments that the checkpoint does not cover yet,

@@ -22,10 +22,13 @@ The package's docstring says what each kind of crash leaves behind.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice, pairwise, takewhile
+from operator import attrgetter
 from typing import NoReturn
 
 from nebula.levels import FinalizedLevel
@@ -210,7 +213,7 @@ class NebulaLog(Outlined):
 
     @property
     def size_bytes(self) -> int:
-        return sum(segment.size for segment in self._chain.rows)
+        return sum(map(attrgetter("size"), self._chain.rows))
 
     def segment_base(self, offset: Offset) -> Offset:
         """The first offset of the segment that has `offset`, or would get it."""
@@ -230,7 +233,7 @@ class NebulaLog(Outlined):
     @property
     def newest_ms(self) -> int:
         """The largest timestamp of its records, from memory; -1 if none has one."""
-        return max(segment.newest_ms for segment in self._chain.rows)
+        return max(map(attrgetter("newest_ms"), self._chain.rows))
 
     @property
     def persisted(self) -> Position:
@@ -513,8 +516,8 @@ class Ages:
         return next((batch.header for batch in batches if batch.header.count and not batch.header.is_control), None)
 
 
-SLICE_SEGMENTS = 8
-"""How many segments are deleted at once. Each unlink delays the other work of its thread."""
+SLICE_SEGMENTS = 1024
+"""The segments that one start record may give up. The reactor drops their rows in one turn."""
 
 
 class LogStart:
@@ -548,15 +551,15 @@ class LogStart:
         self._checkpoints = checkpoints
         self._moving = False
 
-    def base_below(self, offset: Offset, commit: Position) -> Position:
+    def base_below(self, offset: Offset, commit: Position, max_bytes: float = math.inf) -> Position:
         """The next position at which the log may begin if the records before `offset` are not needed;
-        its current start if there is none."""
+        its current start if there is none. No more segments are passed once they have `max_bytes`."""
         rows = self._chain.rows
-        found = rows[0].base
-        for segment in rows[1 : SLICE_SEGMENTS + 1]:
-            if segment.base > commit or segment.base.offset > offset:
+        found, size = rows[0].base, 0
+        for earlier, segment in pairwise(islice(rows, SLICE_SEGMENTS + 1)):
+            if segment.base > commit or segment.base.offset > offset or size >= max_bytes:
                 break
-            found = segment.base
+            found, size = segment.base, size + earlier.size
         return max(found, self._outline.start.position)
 
     def producers_before(self, position: Position) -> Iterator[Buffer]:
@@ -566,7 +569,7 @@ class LogStart:
         It may run on another thread, because these segments do not change.
         :raises FileNotFoundError: they were deleted meanwhile. :raises CorruptLog: a chain is broken.
         """
-        rows = [segment for segment in self._chain.rows if segment.base < position]
+        rows = list(takewhile(lambda segment: segment.base < position, self._chain.rows))
         return expired_batches(self._files, rows, self._outline.start.position)
 
     # ── moving ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -591,11 +594,10 @@ class LogStart:
         self._jobs.submit(lambda: disk.replace_file(path, data), written, self._put_back)
 
     def begin(self, start: StartRecord) -> None:
-        """`start` is durable, so delete the segments that lie wholly before it."""
+        """`start` is durable, so delete the segments that lie wholly before it.
+        The checkpoint may stay behind: recovery then reads from the start, which is less than before."""
         self._outline.begin(start)
         self._durability.commit(start.position)
-        if self._checkpoints.written < start.position:  # a checkpoint after the start is still good for the rest
-            self._checkpoints.move_soon(0)
         self._obsolete.add(self._files, self._chain.drop_before(start.position))
 
     def move(self, start: StartRecord) -> None:

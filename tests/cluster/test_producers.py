@@ -4,6 +4,7 @@ and how it is saved."""
 from __future__ import annotations
 
 import json
+import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -126,3 +127,41 @@ class StateTests(SynchronousTestCase):
         self.assertEqual(len(ProducerState.decode(b"")), 0)
         with self.assertRaises(DecodeError):
             ProducerState.decode(b"\x02 of a later version")
+
+
+def replayed(headers: list[Header], first: int, end: int, saved: bytes = b"") -> ProducerState:
+    """The state after the batches with the numbers from `first` to `end`."""
+    state = ProducerState.decode(saved)
+    for number in range(first, end):
+        state.append(headers[number], Position(4, (number + 1) * RECORDS))
+    return state
+
+
+class RewindTests(SynchronousTestCase):
+    """The state for a new log start is derived from that at the log's end."""
+
+    def test_a_replay_gives_the_same_state(self) -> None:
+        """If this failed, a retry would be stored twice, or a gap accepted, after retention and a restart."""
+        outcomes = set()
+        for seed in range(300):
+            rng, headers, producers = random.Random(seed), [], dict.fromkeys(range(3), (0, 0))
+            for number in rng.choices(range(3), (1, 4, 10), k=30):
+                sent, epoch = (0, producers[number][1] + 1) if rng.random() < 0.1 else producers[number]
+                headers.append(batch(number, sent, epoch))
+                producers[number] = sent + 1, epoch
+            commit = rng.randint(20, 30)
+            start, state = rng.randint(0, commit), replayed(headers, 0, 30)
+            outcomes.add(is_rewound := state.rewind(start * RECORDS, commit * RECORDS))
+            if not is_rewound:
+                self.assertEqual(state.encode(), replayed(headers, 0, 30).encode(), seed)
+                continue
+            self.assertEqual(replayed(headers, start, 30, state.encode()).encode(), replayed(headers, 0, 30).encode())
+            cut, whole = replayed(headers, start, commit, state.encode()), replayed(headers, 0, commit)
+            self.assertEqual([each[:3] for each in cut.active()], [each[:3] for each in whole.active()], seed)
+        self.assertEqual(outcomes, {True, False})
+
+    def test_transactions_need_the_log(self) -> None:
+        """If this failed, a start record would lack a transaction that is open at its position."""
+        state = replayed([batch(1, 0)], 0, 1)
+        state.transactions.add(1, 0)
+        self.assertFalse(state.rewind(RECORDS, RECORDS))

@@ -1,7 +1,8 @@
 """Cleaner: deletes the segments that retention has chosen. Each log has at most one job at a time.
 
-First a `JobRunner` reads the batch headers of these segments, because their producers' state must be kept. That is
-slow. Then the start record is written and synced in the background. Then the log deletes the files.
+First a job computes the producers' state at the new start. Usually the present state suffices for that. With
+transactions it reads the batch headers of the segments, which is slow. Then the start record is written and synced in
+the background. Then the log deletes the files.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any, TypeVar
 
 from nebula.broker.process.jobs import Job, JobCallback, JobRunner
@@ -25,6 +25,8 @@ from nebula.storage.disk import is_full
 
 STEP_BYTES, MIN_RUN_BYTES = 1 << 20, 16 << 10
 """The bytes that are read in one step, which takes about a millisecond, and the least that one read counts for."""
+MAX_READ_BYTES = 64 << 20
+"""The segments whose headers are read for one start record. A DeleteRecords request waits for the first."""
 MAX_SLICE_STEPS = 16
 """The steps of a job that run in one go while no other log has a job."""
 MAX_MOVES = 4
@@ -196,7 +198,8 @@ class Cleaner(ReplicaListener):
         if position == replica.log.start():  # no file is deleted, so no headers need to be read
             self._begin_at(replica, position, visible, replica.log.start_producers())
         else:
-            self.work(replica, fold_producers(replica, position), partial(self._begin_at, replica, position, visible))
+            job = _next_start(replica, position)
+            self.work(replica, job, lambda found: self._begin_at(replica, found[0], visible, found[1]))
 
     def _begin_at(self, replica: Replica, position: Position, visible: Offset, producers: bytes) -> None:
         """Write the start record, then continue. If the log is truncated before that, the next tick starts over."""
@@ -267,6 +270,21 @@ def _failed(replica: Replica, error: BaseException) -> None:
     # Files are missing if the log was reset, and space may return.
     if not isinstance(error, FileNotFoundError) and not is_full(error):
         raise error
+
+
+def _next_start(replica: Replica, goal: Position) -> Job[tuple[Position, bytes]]:
+    """Compute the log's next start, and the producers' state there. That is `goal` unless segments must be read."""
+    present, level, commit = replica.producers.state, replica.producers.level.now, replica.commit
+    saved = None if present.transactions else present.encode()
+    near = replica.log.beginning.base_below(goal.offset, goal, MAX_READ_BYTES)
+    fold = fold_producers(replica, near)
+
+    def job() -> Job[tuple[Position, bytes]]:
+        if saved is not None and (state := ProducerState.decode(saved)).rewind(goal.offset, commit.offset):
+            return goal, state.encode(level)
+        return near, (yield from fold)
+
+    return job()
 
 
 def fold_producers(replica: Replica, position: Position) -> Job[bytes]:

@@ -17,6 +17,7 @@ Rules:
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -66,7 +67,8 @@ def compactable(replica: Replica) -> list[Segment]:
     """The segments that may be compacted, oldest first.
     Records behind the last stable offset may be aborted, and so replace none."""
     stable = replica.producers.last_stable(replica.high_watermark)
-    return [each for each in replica.log.compaction.candidates(replica.commit) if each.end.offset <= stable]
+    candidates = replica.log.compaction.candidates(replica.commit)
+    return candidates[: bisect_right(candidates, stable, key=lambda segment: segment.end.offset)]
 
 
 def ended_transactions(replica: Replica, settled: Offset) -> EndedTransactions | None:

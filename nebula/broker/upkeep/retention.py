@@ -17,7 +17,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.deleted_jobs import DeletedJobs, QueuePosition
-from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummary, new_start, wants_roll
+from nebula.cluster.cleaning import NeededOffsets, RetentionConfig, SegmentSummaries, new_start, wants_roll
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import local_retention
@@ -116,7 +116,7 @@ class RetentionRounds:
         cold = replica.tier.summaries() if replica.tier is not None else None
         cold = cold if replica.has_cold_records else []
         if replica.serving and cold is not None:
-            start = new_start([*cold, *pieces], high, now_ms, policy, needs)
+            start = new_start([*cold, *pieces] if cold else pieces, high, now_ms, policy, needs)
             if start > replica.log_start:
                 self.deleted_jobs.add(tp, replica.log_start, start, groups.queues(tp))
                 replica.follow_start(start)
@@ -130,19 +130,18 @@ class RetentionRounds:
         self._cleaner.move(replica)
 
 
-def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None, slow_ms: int = 0) -> list[SegmentSummary]:
+def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None, slow_ms: int = 0) -> SegmentSummaries:
     """The log's segments as retention and compaction see them.
     `rows` begin with the log's first segment; without them, all are taken.
 
     :param slow_ms: by how much this machine's clock is behind.
         Records without a time are as old as their file, by that clock.
     """
-    pieces = []
-    for number, row in enumerate(replica.log.rows() if rows is None else rows):
-        newest_ms = replica.log.ages.newest_ms(number)
-        pieces.append(
-            SegmentSummary(
-                row.base.offset, row.end.offset, row.size, newest_ms + slow_ms * (row.newest_ms < 0 <= newest_ms)
-            )
-        )
-    return pieces
+    log = replica.log
+    segments = log.rows() if rows is None else rows
+    times_ms = [row.newest_ms for row in segments]
+    for number in [number for number, time_ms in enumerate(times_ms) if time_ms < 0]:
+        newest_ms = log.ages.newest_ms(number)
+        times_ms[number] = newest_ms + slow_ms * (newest_ms >= 0)
+    sizes = [row.size for row in segments]
+    return SegmentSummaries(lambda number: (segments[number].base.offset, segments[number].end.offset), sizes, times_ms)

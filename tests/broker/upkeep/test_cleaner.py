@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -11,20 +12,23 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.disk.space import Space
 from nebula.broker.process.jobs import Job, JobCallback
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.upkeep import cleaner
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
 from nebula.cluster.cleaning import CompactionConfig, is_due
 from nebula.model import NotLeading
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch, read_records
-from nebula.storage import NebulaLog
-from nebula.storage.log import SLICE_SEGMENTS
+from nebula.storage import NebulaLog, expired_batches
+from nebula.storage import log as log_module
 from tests.broker.replicas.test_replica import batch
 from tests.support.simulator.disk import SimulatedDisk
 from tests.support.simulator.host import ManualHost
 from tests.support.simulator.threads import JobsAtOnce
 
 TIER = "quick"
+
+SLICE_SEGMENTS = 8
 
 
 class Steps:
@@ -126,6 +130,7 @@ class CleanerTests(SynchronousTestCase):
 
     def test_files_go_in_slices(self) -> None:
         """Broken: a thousand files go in one turn of the reactor, or never."""
+        self.patch(log_module, "SLICE_SEGMENTS", SLICE_SEGMENTS)
         world = Setting(80)
         replica = world.replica
         before = len(replica.log.rows())
@@ -149,6 +154,26 @@ class CleanerTests(SynchronousTestCase):
         self.assertEqual((world.replica.log_start, world.replica.high_watermark), (40, 40))
         self.assertEqual(self.successResultOf(world.publish(39)), 39)
         self.assertEqual(self.successResultOf(world.publish(40)), 40)
+
+    def test_the_cost_of_deleting_segments(self) -> None:
+        """If this failed, retention would read what it deletes, or sync for every few segments."""
+        world = Setting(80)
+        self.patch(expired_batches, "walk", self.fail)
+        before, segments = Counter(world.disk.operations), len(world.replica.log.rows())
+        self.successResultOf(world.delete(80))
+        spent = Counter(world.disk.operations) - before
+        self.assertEqual((spent, segments > 16), ({"replace": 1, "unlink": 2 * (segments - 1)}, True))
+
+    def test_transactions_are_read_in_slices(self) -> None:
+        """If this failed, a DeleteRecords request would wait until gigabytes are read."""
+        self.patch(cleaner, "MAX_READ_BYTES", 1)
+        world = Setting(40)
+        world.replica.producers.state.transactions.add(9, 39)
+        before = len(world.replica.log.rows())
+        world.replica.delete_records(30)
+        world.node.run()
+        world.steps.finish()
+        self.assertEqual((world.replica.log.log_start, len(world.replica.log.rows())), (30, before - 1))
 
     def test_a_deletion_survives_a_restart(self) -> None:
         """Broken: deleted records are back after a restart."""

@@ -11,6 +11,7 @@ from nebula.broker.replicas import rounds
 from nebula.broker.replicas.rounds import SLICE_US
 from nebula.broker.upkeep import retention, upkeep
 from nebula.broker.upkeep.deleted_jobs import REPORTED_S, QueuePosition
+from nebula.cluster import cleaning
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.mirrors import PromoteMirror, SetMirror
 from nebula.cluster.topics import COORDINATED
@@ -41,6 +42,14 @@ class RetentionTests(SynchronousTestCase):
         self.node.now_ms += 1
         self.assertEqual(self.start_after_a_round(seconds=0.5), 4)
         self.assertEqual(self.start_after_a_round(seconds=0.6), 6)
+
+    def test_a_long_log_needs_few_summaries(self):
+        """If this failed, each round would stall the event loop on a log with tens of thousands of segments."""
+        self.node.configure(retention_ms="9000", cleanup_policy="compact,delete", min_compaction_lag_ms="9000")
+        self.node.segments(*[0] * 100)
+        with mock.patch.object(cleaning, "SegmentSummary", wraps=cleaning.SegmentSummary) as made:
+            self.node.maintain()
+        self.assertIn(made.call_count, range(1, 25))
 
     def test_a_node_that_has_not_caught_up(self):
         """If this failed, a restarted node would delete records by outdated configs."""

@@ -8,12 +8,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep import compaction as passes
-from nebula.broker.upkeep.compaction import CompactionPass, estimate_gain
+from nebula.broker.upkeep.compaction import MAX_RETIRED_AT_ONCE, CompactionPass, estimate_gain
 from nebula.client.core.records.building import read
 from nebula.cluster.cleaning import CompactionConfig
 from nebula.model import TopicPartition
 from nebula.records.record import build_batch
-from nebula.storage.log import SLICE_SEGMENTS
 from tests.broker.replicas.test_transactions import finish, record
 from tests.broker.upkeep.test_cleaner import Setting
 from tests.support.simulator.host import ManualHost
@@ -60,8 +59,8 @@ class PassTests(SynchronousTestCase):
         for _ in range(60):
             self.world.append(build_batch([(b"k", b"v" * 100, (), 0)]))
         self.compact()
-        self.assertEqual(max(retired), SLICE_SEGMENTS)
-        self.assertGreater(retired.count(SLICE_SEGMENTS), 1)
+        self.assertEqual(max(retired), MAX_RETIRED_AT_ONCE)
+        self.assertGreater(retired.count(MAX_RETIRED_AT_ONCE), 1)
         files = self.world.replica.log._files
         self.assertEqual(len(files.layout.leftovers(files.disk, ".log")), len(self.world.replica.log._chain.rows))
 
