@@ -101,12 +101,12 @@ class Checkpoint:
     ) -> Callable[[], SegmentList | None]:
         """Work for any thread, which writes this checkpoint and returns the list that it names.
         `known` is the present one's."""
-        rows = list(map(_row, self.segments))
-        long = may_list and len(rows) > OWN_ROWS
-        first, end = _shared(known.rows, rows) if long and known else (0, 0)
-        fits = len(rows) - (end - first) <= OWN_ROWS
 
         def write() -> SegmentList | None:
+            rows = [_row(segment) for segment in self.segments]  # no other thread could interrupt `map`
+            long = may_list and len(rows) > OWN_ROWS
+            first, end = _shared(known.rows, rows) if long and known else (0, 0)
+            fits = len(rows) - (end - first) <= OWN_ROWS
             named, short = None, self
             if long:
                 named = known if known and fits else _write_list(disk, layout, rows[:-1])

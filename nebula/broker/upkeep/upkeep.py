@@ -230,8 +230,9 @@ class Scrubber:
 
     def _is_still_there(self, replica: Replica, segment: Segment, cuts: int) -> bool:
         """If not, it was deleted or compacted meanwhile, and its bytes do not matter any more."""
-        rows = replica.log.rows()
-        return cuts == replica.cuts and (segment in rows or segment.base == rows[-1].base)
+        chain = replica.log.chain
+        is_unchanged = segment == chain.rows[chain.at(segment.base)]
+        return cuts == replica.cuts and (is_unchanged or segment.base == chain.rows[-1].base)
 
     def _report(self, replica: Replica, segment: Segment, what: str, error: BaseException | None) -> None:
         if isinstance(error, FileNotFoundError):  # its row is still there, so no deletion explains this
