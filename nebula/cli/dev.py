@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import sys
 import time
 from typing import TYPE_CHECKING, Any
@@ -62,7 +63,8 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
 
     from nebula.testing.embedded import EmbeddedCluster
 
-    cluster = EmbeddedCluster(reactor, nodes, None if any_port else port, data_dir, console="write")
+    settings = {"fast_path": False} if nodes > 1 else {}  # it supports one node per process
+    cluster = EmbeddedCluster(reactor, nodes, None if any_port else port, data_dir, console="write", **settings)
     outcome: list[BaseException] = []
 
     def ready(_cluster: Any) -> None:
@@ -83,6 +85,8 @@ def dev(nodes: int, port: int, any_port: bool, data_dir: str | None) -> int:
     stop_on_signals(reactor)
     cluster.start().addCallback(ready).addErrback(failed)
     reactor.run()  # type: ignore[attr-defined]
-    for error in outcome:
+    for error in outcome:  # a node's advice on a port names flags that this command lacks
+        if isinstance(error, StartRefused) and (taken := re.search(r"sport = :(\d+)", str(error))):
+            raise StartRefused(f"NEB-1202 port {taken[1]} is in use. Stop its program, or add --any-port or --port.")
         raise error if isinstance(error, NebulaError) else click.ClickException(str(error))
     return 0

@@ -248,7 +248,7 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 
 @click.command()
 @click.argument("name", shell_complete=names.groups)
-@click.option("-t", "--topic", required=True, help="The topic whose offsets are reset.")
+@click.option("-t", "--topic", help="The topic whose offsets are reset. A group with one topic does not need it.")
 @click.option(
     "--to",
     required=True,
@@ -270,7 +270,14 @@ def _lags(client: Any, name: str) -> list[dict[str, Any]]:
 @brokers_option
 @output_option
 def reset(
-    name: str, topic: str, to: str, partitions: tuple[int, ...], queue: bool, yes: bool, brokers: Any, output: str
+    name: str,
+    topic: str | None,
+    to: str,
+    partitions: tuple[int, ...],
+    queue: bool,
+    yes: bool,
+    brokers: Any,
+    output: str,
 ) -> None:
     """Reset the committed offsets of the group NAME. Stop its members first.
 
@@ -281,6 +288,11 @@ def reset(
 
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")
+        if topic is None:
+            if len(topics := sorted({tp.topic for tp in before})) != 1:
+                has = f"offsets in {', '.join(topics)}" if topics else "no offsets"
+                raise click.UsageError(f"{printable(name)} has {has}: name a topic with -t")
+            [topic] = topics
         is_new_queue = queue and not (before and client.describe_group(name).protocol == "share")
         after = client.reset_group(name, topic, start, list(partitions) or None, dry_run=is_new_queue or not yes)
         if is_new_queue and yes:

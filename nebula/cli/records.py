@@ -154,6 +154,7 @@ def produce(
     every = None if key is None else typed(key)
     with connect(brokers, compression=compression) as client, progress("publishing", size_of(file), "B") as done:
         topic, partition = parse_partition(client, topic, partition)
+        is_new = _is_missing(client, topic)
         if as_json or as_table:
             publisher: LinePublisher = JsonPublisher(client, topic, partition, by_key, bool(normalize_json))
         else:
@@ -169,8 +170,20 @@ def produce(
             raise click.ClickException(f"{unclear}. {publisher.stored()}") from unclear
     where = " (partition {partition}, offset {offset})".format(**publisher.last_result) if publisher.count == 1 else ""
     click.echo(f"{format_count(publisher.count, 'record')} published to {topic}{where}", err=True)
+    if is_new and publisher.count:
+        click.echo(f"the topic {topic} did not exist, and was created", err=True)
     if isinstance(publisher, JsonPublisher):
         _print_notices(publisher, chose_spelling=normalize_json is not None)
+
+
+def _is_missing(client: Any, topic: str) -> bool:
+    from nebula.errors import NoSuchTopic, NotAuthorised
+
+    try:
+        client.describe_topic(topic, offsets=False)
+    except (NoSuchTopic, NotAuthorised) as refused:
+        return isinstance(refused, NoSuchTopic)
+    return False
 
 
 def _print_notices(publisher: JsonPublisher, chose_spelling: bool) -> None:

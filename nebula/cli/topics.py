@@ -42,7 +42,7 @@ CONFIG = click.option(
     shell_complete=names.configs,
     help="Set a config; may be repeated.",
 )
-LIST_HEADINGS = {"last_record_s_ago": "last_record", "behind": "under-replicated"}
+LIST_HEADINGS = {"last_record_s_ago": "last_record", "behind": "under-replicated", "records": "offsets"}
 """The columns of `topic list` whose heading is not their JSON key."""
 
 
@@ -107,8 +107,9 @@ def create(
 @brokers_option
 @output_option
 def list_(internal: bool, brokers: Any, output: str) -> None:
-    """List the topics with their record counts, sizes, produce rates and the age of their newest record.
+    """List the topics with their numbers of offsets, sizes, produce rates and the age of their newest record.
 
+    Each record takes an offset, and so does the marker of a transaction or of a scheduled delivery.
     Replicas count as in sync by the rule of `nebula topic describe`.
     """
     with connect(brokers) as client:
@@ -195,7 +196,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
         configs = client.topic_configs(name)
         own = [f"{c.name}={c.value}" for c in configs.values() if not c.default]
         tiers, hold = _tier_rows(client, info, configs), retention_hold(client, name)
-    nodes = named if output == "table" else {}
+    nodes, count_column = (named, LIST_HEADINGS["records"]) if output == "table" else ({}, "records")
     show(
         [
             {
@@ -206,7 +207,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
                 "in_step": [nodes.get(node, node) for node in each.isr],
                 "start": each.low if each.low >= 0 else None,
                 "end": each.high if each.high >= 0 else None,
-                "records": each.high - each.low if min(each.low, each.high) >= 0 else None,
+                count_column: each.high - each.low if min(each.low, each.high) >= 0 else None,
                 **tiers.get(each.partition, {}),
             }
             for each in info.partitions

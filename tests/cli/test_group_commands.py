@@ -73,6 +73,13 @@ class GroupTests(FakeClusterCase):
         }
         self.expect(0, "group reset new -t orders --to 0", "out of range", "new group", without=["skip", "active"])
 
+    def test_reset_finds_the_only_topic(self):
+        """If this failed, a reset without -t would be refused needlessly, or would guess among several topics."""
+        self.expect(0, "group reset billing --to 12 --yes", changes=[("reset_group", "billing", "orders", 12, None)])
+        for offsets, phrase in ({}, "no offsets"), ({FIRST: 1, TopicPartition("bills", 0): 1}, "in bills, orders"):
+            self.responses["group_offsets"] = offsets
+            self.expect(2, "group reset billing --to 12 --yes", phrase)
+
     def test_reset_of_a_new_queue(self):
         """If this failed, --queue would create a consumer group, or act without --yes."""
         self.patch(ClusterAccess, "begin_share", lambda _access, *change: self.client.changes.append(change))

@@ -40,6 +40,11 @@ class ProduceTests(FakeClusterCase):
             self.expect(0, command, "3 records published", stdin="a=\nb=c=d\r\ne", changes=changes)
         self.assertEqual(set(self.partitions), {1})
 
+    def test_a_new_topic_is_named(self):
+        """If this failed, a misspelt topic would be created without a word."""
+        self.expect(0, "produce orders", without=["created"], stdin="a", changes=None)
+        self.expect(0, "produce ordres", "ordres did not exist, and was created", stdin="a", changes=None)
+
     def test_only_acknowledged_records_count(self):
         """If this failed, a user would discard lines that were not stored, or repeat those that were."""
         error = self.responses["publish_many"] = RecordTooLarge()

@@ -20,6 +20,8 @@ Commands (A, B are nodes; one or more of them where it says ...):
     cut A B ... | heal                  nothing passes between A and the others, both ways; end all cuts
     mute A B ...                        lose what A sends to the others, with the messages that are under way
     hold A B                            hold back what A sends to B; release A B [backwards|twice] delivers it
+    pass A B                            deliver what was held back from A to B, and keep holding
+    deliver A B                         deliver only the messages that are under way from A to B
     slow A | sync A                     A's disk stops finishing writes; it finishes them all
     crash A | restart A                 power cut: what was not synced is lost
     sleep A | wake A                    pause A's process, while its messages wait; continue it
@@ -49,6 +51,7 @@ Single steps, in which the model checker (`tests.raft.model`) prints its counter
 
 from __future__ import annotations
 
+import inspect
 import math
 import random
 import sys
@@ -494,6 +497,25 @@ class Script:
         self.do_reboot(name)
 
 
+class ScriptMistake(Exception):
+    """A line that cannot be run."""
+
+
+def _check(command: str, script: Any) -> None:
+    """:raises ScriptMistake: the command is unknown, has too few or too many words, or names an unknown node."""
+    verb, *words = command.split()
+    if not isinstance(script, Script):
+        return
+    try:
+        arguments = inspect.signature(getattr(script, f"do_{verb}")).bind(*words).arguments
+    except (AttributeError, TypeError):
+        raise ScriptMistake(f"{command!r} is not a command; see the docstring of tests/raft/script.py") from None
+    nodes = [arguments[key] for key in ("name", "sender", "to", "peer") if key in arguments]
+    nodes += [*arguments.get("who", ()), *arguments.get("others", ())]
+    if verb != "join" and (unknown := [name for name in nodes if name not in script.members]):
+        raise ScriptMistake(f"{command!r}: there is no node {unknown[0]}. Nodes: {', '.join(script.members) or 'none'}")
+
+
 def replay(path: Path, script: Any = None) -> tuple[str, str]:
     """The script as it stands, and as it should. `script` runs its commands; by default they are those for Raft."""
     script = script or Script()
@@ -503,6 +525,7 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
 
     def output() -> list[str]:
         for command in commands:
+            _check(command, script)
             script.run(command)
         return ["----", *script.take()]
 
@@ -523,4 +546,7 @@ def replay(path: Path, script: Any = None) -> tuple[str, str]:
 
 
 if __name__ == "__main__":
-    print(replay(Path(sys.argv[1]))[1], end="")
+    try:
+        print(replay(Path(sys.argv[1]))[1], end="")
+    except ScriptMistake as mistake:
+        sys.exit(str(mistake))

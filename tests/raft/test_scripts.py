@@ -7,7 +7,7 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.raft.script import replay
+from tests.raft.script import ScriptMistake, replay
 
 TIER = "quick"
 
@@ -31,3 +31,10 @@ class ScriptTests(SynchronousTestCase):
                     path.write_text(outcome)
                 else:
                     self.assertEqual(outcome, told, path.stem)
+
+    def test_mistakes(self) -> None:
+        """If this failed, a typing mistake in a script would end in a traceback."""
+        path = Path(self.mktemp())
+        for line, text in ("crsh n1", "not a command"), ("tick", "not a command"), ("crash n4", "no node n4"):
+            path.write_text(f"cluster n1 n2 n3\n{line}\n")
+            self.assertIn(text, str(self.assertRaises(ScriptMistake, replay, path)))

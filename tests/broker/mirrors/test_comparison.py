@@ -113,6 +113,7 @@ class LogRangeTests(SynchronousTestCase):
             ({"lag_seconds": FRESH_S}, ""),
             ({"lag_seconds": FRESH_S + 1}, "checking"),
             ({"end": 2}, "lag"),
+            ({"end": 2, "source_end": 2}, "lag"),  # the source has grown since the last fetch
             ({"end": 4}, "checking stopped"),
             ({"start": 0}, "lag"),
             ({"start": 2}, "starts"),

@@ -19,21 +19,21 @@ export function split(name) {
 const Reach = ({ of, end, start }) =>
   html`<span class="bar" style="width:100%;margin:0"><i style=${`width:${of == null ? 0 : end === start ? 100 : Math.max(2, ((of - start) / (end - start)) * 100)}%`}></i></span>`;
 
-/** @param {{row: any, replica: any}} props */
-function Replica({ row, replica }) {
+/** @param {{row: any, replica: any, since: number | null | undefined}} props */
+function Replica({ row, replica, since }) {
   const { node, heard, role, last } = replica;
   const end = Math.max(...row.replicas.map((one) => one.end ?? 0));
   const report = heard ? replica : last || {};
   return html`<li class=${`copy ${heard ? "" : "unheard"}`}><${Cell} node=${node} state=${heard ? "up" : "away"} />
-    <div><p><b>${node}</b> ${heard ? (role === "leader" ? html`<b>leads</b>` : role === "follower" ? (replica.follows ? `follows ${replica.follows}` : "has no leader") : `is a ${role}`) : `unreachable for ${span(replica.age_s)}`}
+    <div><p><b>${node}</b> ${heard ? (role === "leader" ? html`<b>leads</b>` : role === "follower" ? (replica.follows ? `follows ${replica.follows}` : "has no leader") : `is a ${role}`) : `unreachable${since ? ` for ${span(Math.max(0, Math.round(Date.now() / 1000 - since)))}` : ""}`}
         ${heard && html`<span class="soft"> (term ${replica.term})</span>`}</p>
       ${heard && html`<${Reach} of=${replica.end} end=${end} start=${row.start} />`}
       <p class="soft">${heard ? `log end ${count(replica.end)}, committed ${count(replica.commit)}${replica.end < end ? `, ${count(end - replica.end)} behind` : ""}`
         : last ? `last report: ${report.role} in term ${report.term}, log end ${count(report.end)}` : "no report so far"}</p></div></li>`;
 }
 
-/** One partition, as each of its replicas reports it. @param {{name: string}} props */
-function Partition({ name }) {
+/** One partition, as each of its replicas reports it. @param {{name: string, nodes: any[]}} props */
+function Partition({ name, nodes }) {
   const { value, error } = useWatch(api("/api/raft", split(name)));
   const row = value?.rows.find((one) => one.name === name);
   const happened = live.events.filter((event) => event.group === name && event.type !== "follows")
@@ -44,7 +44,7 @@ function Partition({ name }) {
     ${error && html`<${Wrong} error=${error} />`}${value && !row && html`<p class="soft">There is no ${name} any more.</p>`}
     ${row && html`<p style="margin-bottom:8px"><${State} is=${row.state}>${{ ok: "in sync", behind: "under-replicated", silent: "a replica is unreachable", moving: "moving", leaderless: "no leader",
         disputed: row.leaders.map((one) => `${one.node} claims term ${one.term}`).join(", ") }[/** @type {string} */ (row.state)] || row.state}</${State}></p>
-      <ul>${row.replicas.map((replica) => html`<${Replica} row=${row} replica=${replica} />`)}</ul>
+      <ul>${row.replicas.map((replica) => html`<${Replica} row=${row} replica=${replica} since=${nodes.find((one) => one.node === replica.node && one.state !== "up")?.since} />`)}</ul>
       ${row.topic && html`<p class="row" style="margin-top:10px"><a class="button" href=${`#/topics/${encodeURIComponent(row.topic)}?partition=${row.partition}`}>Records</a></p>`}`}
     ${happened.length > 0 && html`<ol class="events" style="margin-top:12px">${happened.map((event) => html`<li><time>${new Date(event.ts * 1000).toTimeString().slice(0, 8)}</time><${Sign} is=${event.type === "leaderless" ? "warn" : "note"} word="" />
       <p>${event.type === "leaderless" ? "No leader" : event.type === "elected" ? `${event.to} leads` : event.type === "publishes" ? "Accepts writes" : `${event.node}: ${event.type} ${event.to || ""}`} <span class="soft">(term ${event.term})</span></p></li>`)}</ol>`}</section>`;
@@ -95,6 +95,6 @@ export function Raft({ cluster }) {
     <div class="grid beside"><div class="stack"><${Sheet} title="Partition leaders" more=${rewind.at ? "in the past" : "as reported by the replicas"}>
         ${data && (partitions.total ? html`<${Map_} data=${data} chosen=${query.open} pick=${(topic, at) => ask({ open: `${topic}-${at}` })} />
           <${Rewind} rewind=${rewind} />` : html`<p class="empty">There are no partitions yet.</p>`)}</${Sheet}>
-        <${Sheet} title="Partitions"><${List} path="/api/raft" columns=${COLUMNS} id=${(row) => row.name} sort="internal" what="Raft groups" at=${query.open} /></${Sheet}></div><div class="stack">${query.open && html`<${Partition} key=${query.open} name=${query.open} />`}
+        <${Sheet} title="Partitions"><${List} path="/api/raft" columns=${COLUMNS} id=${(row) => row.name} sort="internal" what="Raft groups" at=${query.open} /></${Sheet}></div><div class="stack">${query.open && html`<${Partition} key=${query.open} name=${query.open} nodes=${cluster.nodes} />`}
         <${Sheet} title="Connections between nodes">${some && html`<${Gossip} nodes=${cluster.nodes} links=${some.links} />`}</${Sheet}></div></div>`;
 }

@@ -80,7 +80,7 @@ function Row({ record, query, errors, again, resend }) {
 
 /** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void}} props */
 const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop }) => html`<div class="row" style="min-height:40px;padding:6px 0"><span role="status" class="soft">
-    ${searched ? `Searched ${short(searched.records)} of ${short(searched.of_records)} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
+    ${searched ? `Searched ${searched.why === "end" ? `all ${short(searched.records)}` : `${short(searched.records)} of up to ${short(searched.of_records)}`} records, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
   ${busy && html`<button type="button" onClick=${stop}>Stop</button>`}
   <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
 

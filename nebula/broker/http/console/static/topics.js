@@ -19,7 +19,7 @@ const COLUMNS = [
   { key: "topic", name: "Topic", show: (row) => html`<a class="name" href=${to(["topics", row.topic])}>${row.topic}</a>` },
   { key: "state", name: "State", show: (row) => html`<${State} is=${row.state} />` },
   { key: "partitions", name: "Partitions", num: count, wide: true },
-  { key: "records", name: "Records", num: short },
+  { key: "records", name: "Offsets", num: short },
   { key: "bytes", name: "Size", num: bytes, wide: true },
   { key: "published_per_s", name: "Published/s", num: short, wide: true },
   { key: "read_per_s", name: "Read/s", num: short, wide: true },
@@ -112,7 +112,7 @@ function Topic({ name, tab, cluster }) {
   const config = (key) => topic.configs.find((row) => row.name === key)?.value || "";
   const tiered = config("remote.storage.enable") === "true";
   const source = config("nebula.mirror").split("/")[0];
-  return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, ${sum("records") === 1 ? "1 record" : `${short(sum("records"))} records`}, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
+  return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, <span title="Transactions and scheduled deliveries also take offsets for their markers.">${sum("records") === 1 ? "1 offset" : `${short(sum("records"))} offsets`}</span>, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
     ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}

@@ -11,7 +11,7 @@ from tests.support import ROOT
 FOLDER = ROOT / "docs" / "images"
 SHOTS = {
     "console-overview": ("dying", "#/", 1240, 720, "What may I stop?"),
-    "console-raft": ("dying", "#/raft?open=orders-3", 1240, 700, "unreachable for"),
+    "console-raft": ("dying", "#/raft?open=orders-3", 1240, 700, "last report"),
     "console-records": (
         "three",
         "#/topics/orders?value=status%3Dfailed&open=2%2F105683",

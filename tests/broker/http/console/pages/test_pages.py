@@ -230,7 +230,7 @@ class PageTests(BrowserTestCase):
         looked = self.look("three", "#/raft?open=orders-3")
         self.see(looked, "n1 leads")
         tell("three", "down?n1=silent")
-        self.see(looked, "unreachable for 12 s")
+        self.see(looked, "n1 unreachable")
         self.see(looked, "n2 leads")
         looked.go("#/nodes")
         self.see(looked, "unreachable 12 s")
