@@ -68,6 +68,18 @@ class CoordinatedGroupTests(SynchronousTestCase):
         self.assertEqual(sorted(self.take(reader, 40)), [(p, n) for p in range(4) for n in range(10)])
         self.assertLess(self.world.loop.now - began, 0.5)
 
+    def test_a_topic_that_is_created_later(self) -> None:
+        """If this failed, a member would wait for its next heartbeat to get a new topic."""
+        self.begin()
+        beat = self.server._beat
+        self.patch(self.server, "_beat", lambda body: beat(body) | {"heartbeat_interval_ms": 5000})
+        self.member("moons", "stars")
+        self.world.run(2)
+        self.fill("moons", 1)
+        self.server.calls.clear()
+        self.world.run(0.6)
+        self.assertIn(["moons", "stars"], [body.get("subscribed_topic_names") for _api, body in self.server.calls])
+
     def test_shared(self) -> None:
         """Broken: a member that joins would read what another one still has, or one that stays would stop meanwhile."""
         self.begin()

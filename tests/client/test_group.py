@@ -74,6 +74,15 @@ class GroupTests(SynchronousTestCase):
         world, _ = world_of()
         self.assertEqual(sorted(take(world, member(world), 40)), [(p, n) for p in range(4) for n in range(10)])
 
+    def test_a_topic_that_is_created_later(self) -> None:
+        """If this failed, a group would wait for several heartbeats until it reads a new topic."""
+        world, _coordinator = world_of(heartbeat_interval=3.0, session_timeout=30.0)
+        reader = member(world, topics=["moons", "stars"])
+        world.run(3.2)
+        world.topic("moons", 1)
+        world.run(1.0)
+        self.assertIn(("moons", 0), reader.positions)
+
     def test_a_topic_that_is_created_again(self) -> None:
         """If this failed, a member would commit an offset of the deleted topic,
         and the next one would skip new records."""

@@ -19,7 +19,7 @@ from nebula.client.core.connections.apis import (
 )
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.membership.commits import Coordinator
-from nebula.client.core.membership.group import GroupConsumer, is_lost
+from nebula.client.core.membership.group import TOPIC_CHECK_INTERVAL_S, GroupConsumer, is_lost
 from nebula.errors.client import CancelledByCaller, ClientError, InconsistentGroup, InvalidGroup, RebalanceInProgress
 from nebula.wire import errors
 
@@ -31,7 +31,7 @@ DEFAULT_ASSIGNORS = ("range", "cooperative-sticky")
 """Java's default, so that members of both can share a group."""
 RECOUNT = 30.0
 """How often the group's leader checks whether its topics have new partitions, in seconds."""
-RECOUNT_MISSING = 2.0
+RECOUNT_MISSING = TOPIC_CHECK_INTERVAL_S
 """How often the leader checks while one of the topics does not exist yet, in seconds."""
 
 
@@ -70,7 +70,8 @@ class ClassicGroupConsumer(GroupConsumer):
                 while not self._stable:
                     await self._rebalance()
                     self._answers()
-                await self._loop.sleep(self._interval())
+                is_missing = self._counts is not None and len(self._counts) < len(self.membership.topics)
+                await self._loop.sleep(min(self._interval(), RECOUNT_MISSING) if is_missing else self._interval())
                 if self._stable:
                     await self._beat()
             except CancelledByCaller:

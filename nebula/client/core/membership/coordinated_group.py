@@ -19,7 +19,7 @@ from nebula.client.core.connections.apis import GROUP_HEARTBEAT, LIST_GROUPS, ME
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.loop import Promise, Task
 from nebula.client.core.membership.commits import Coordinator
-from nebula.client.core.membership.group import GroupConsumer
+from nebula.client.core.membership.group import TOPIC_CHECK_INTERVAL_S, GroupConsumer
 from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,
@@ -268,6 +268,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         super().__init__(cluster, name, membership.coordinator, membership, **given)
 
     async def _live(self) -> None:
+        self._loop.background(self._watch_missing_topics())
         while self.closed is None and not self._cluster.closed:
             try:
                 if self._idle_too_long():
@@ -283,6 +284,32 @@ class CoordinatedGroupConsumer(GroupConsumer):
                     return
                 self._beat_due = 0.0
                 await self._handle_error(failed)
+
+    async def _watch_missing_topics(self) -> None:
+        """Ask for the assignment as soon as a topic exists that was missing at the start.
+
+        In a share group, ordinary heartbeats take two intervals, because the first only initializes the share state.
+        The response to a heartbeat with a subscription waits for that state.
+        """
+        missing = set(self.membership.topics)
+        while missing:
+            await self._loop.sleep(TOPIC_CHECK_INTERVAL_S)
+            if self.closed is not None or self._cluster.closed:
+                return
+            missing -= {tp.topic for tp in self.positions}
+            if not missing or not self.membership.joined:
+                continue
+            deadline = self._loop.now + self._cluster.settings.request_timeout
+            try:
+                created = missing.difference(await self._cluster.missing_topics(sorted(missing), deadline))
+            except CancelledByCaller:
+                raise
+            except ClientError:
+                continue  # the heartbeats report an outage
+            if created:
+                missing -= created
+                self.membership.repeat_subscription()
+                self._beat_soon()
 
     async def _pause(self) -> None:
         """Rest until there is something to do."""

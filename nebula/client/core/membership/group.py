@@ -54,6 +54,8 @@ The rest is for the commit and for rejoining."""
 DROP_S, REST_S = 0.05, 2.0
 """Seconds after the end of its loop until a member leaves:
 if the program has let go of it, and if it may still begin another loop."""
+TOPIC_CHECK_INTERVAL_S = 0.5
+"""Seconds between checks of whether a subscribed topic has been created."""
 RETURN_S = 10.0
 """The maximum seconds that a loop waits for its partitions after rejoining, before its own timeout starts."""
 RebalanceListener = Callable[[list[TopicPartition], list[TopicPartition]], object]

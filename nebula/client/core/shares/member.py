@@ -35,8 +35,6 @@ POLL_INTERVAL_S = 0.1
 """Seconds between checks of whether the program has finished its records."""
 BACKLOG_TIMEOUT_S = 2.0
 """How long a new member waits for the lag of its group, which it needs only for the log."""
-TOPIC_CHECK_INTERVAL_S = 0.5
-"""Seconds between checks of whether a subscribed topic has been created."""
 
 
 class ShareGroupConsumer(CoordinatedGroupConsumer):
@@ -67,34 +65,7 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
         if self.membership.from_start and self.logs_backlog:
             lags = await self._lag_by_topic()
             self._known_topics = None if lags is None else set(lags)
-        self._loop.background(self._watch_missing_topics())
         await super()._live()
-
-    async def _watch_missing_topics(self) -> None:
-        """Ask for the assignment as soon as a topic exists that was missing at the start.
-
-        Ordinary heartbeats take two intervals, because the first only makes the group initialize the share state.
-        The response to a heartbeat with a subscription waits for that state.
-        """
-        missing = set(self.membership.topics)
-        while missing:
-            await self._loop.sleep(TOPIC_CHECK_INTERVAL_S)
-            if self.closed is not None or self._cluster.closed:
-                return
-            missing -= {tp.topic for tp in self.positions}
-            if not missing or not self.membership.joined:
-                continue
-            deadline = self._loop.now + self._cluster.settings.request_timeout
-            try:
-                created = missing.difference(await self._cluster.missing_topics(sorted(missing), deadline))
-            except CancelledByCaller:
-                raise
-            except ClientError:
-                continue  # the heartbeats report an outage
-            if created:
-                missing -= created
-                self.membership.repeat_subscription()
-                self._beat_soon()
 
     async def _lag_by_topic(self) -> Counter[str] | None:
         """The group's lag in each topic that it has begun; None if the coordinator does not report it promptly."""

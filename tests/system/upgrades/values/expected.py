@@ -60,6 +60,8 @@ WORDING = (
 VARIABLE = (
     "nebula raft -o json > output",
     "nebula doctor -o json > output",
+    "nebula doctor --bundle -o json > output",
+    "records of retry.callers > * > headers",  # the time that the retries have taken
     *(
         f"nebula * -o json > * > {field}"
         for field in ("last_record_s_ago", "heard_s", "seconds", "member", "term", "per_s", "bytes")
