@@ -6,7 +6,7 @@ Fields that a response omits have their defaults.
 from collections import defaultdict, deque
 from types import SimpleNamespace
 
-from twisted.internet.defer import ensureDeferred, execute
+from twisted.internet.defer import Deferred, ensureDeferred, execute
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -53,7 +53,9 @@ class SimulatedHost(ReactorHost):
         pass
 
     def sleep(self, seconds):
-        return self.ask(lambda: self.loop.sleep(seconds), seconds, bool)
+        slept = Deferred()
+        self.loop.at(self.loop.now + seconds, slept.callback, None)
+        return slept
 
     def work(self, job):
         return execute(job)

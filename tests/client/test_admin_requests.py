@@ -81,6 +81,8 @@ class RefusalTests(ScriptedCase):
         rows = [{"partition_index": number, "error_code": DENIED * (number == 1)} for number in range(3)]
         topics = [{"name": "stars", "topic_name": "stars", "partitions": each} for each in (rows[:1], rows, rows[:1])]
         self.respond(apis.DESCRIBE_SHARE, one_row(errors.GROUP_ID_NOT_FOUND), one_row())
+        self.respond(apis.OFFSET_FETCH, {})
+        self.respond(apis.DESCRIBE_SHARE_OFFSETS, one_row())
         for api_key, method, *arguments in (
             (apis.ALTER_REASSIGNMENTS, "move_replicas", {STARS: [1]}),
             (apis.OFFSET_DELETE, "delete_group_offsets", "g", [STARS]),

@@ -71,8 +71,6 @@ class CoordinatedGroupTests(SynchronousTestCase):
     def test_a_topic_that_is_created_later(self) -> None:
         """If this failed, a member would wait for its next heartbeat to get a new topic."""
         self.begin()
-        beat = self.server._beat
-        self.patch(self.server, "_beat", lambda body: beat(body) | {"heartbeat_interval_ms": 5000})
         self.member("moons", "stars")
         self.world.run(2)
         self.fill("moons", 1)

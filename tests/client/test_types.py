@@ -58,7 +58,7 @@ def workers(client: NebulaClient) -> None:
     client.run(lambda record: record.value, "t", group="g")
     client.run(show, "t", group="g", protocol="share")
     client.run(mail, "t", group="g", into=Order)  # wrong
-    client.run(show, "t", group="g", protocol=str("share"))
+    client.run(show, "t", group="g", protocol="shared")  # wrong
     client.run(show, "t", group="g", order="keys")  # wrong
 
 

@@ -48,8 +48,8 @@ if TYPE_CHECKING:
 
 NOTICE_S = 1.0
 """Seconds after which a consumer logs that it is waiting for its topic."""
-GroupProtocol = Literal["classic", "consumer", "share"] | str
-"""The group protocol: classic, consumer or share. Other text is refused when the program runs."""
+GroupProtocol = Literal["classic", "consumer", "share"]
+"""The group protocol: classic, consumer or share."""
 
 TRANSACTION_GRACE_S, TRANSACTION_POLL_S = 3.0, 0.02
 """The time that an open transaction has to end when the program exits, and the interval of the checks."""
