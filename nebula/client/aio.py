@@ -57,6 +57,7 @@ class AsyncioRecord:
         )
 
     def failed(self, _index: int, error: ClientError) -> None:
+        self._session.claim(error)
         _from_core(self.future, _settle, self.future, self.future.set_exception, without_traceback(error))
 
     def refused(self, error: ClientError) -> None:
@@ -94,6 +95,7 @@ class AsyncioSession(ClientSession):
             self.thread.submit(stop)
             raise
         if promises[0].error is not None:
+            self.claim(promises[0].error)
             raise without_traceback(promises[0].error)
         return promises[0].value()
 

@@ -16,7 +16,7 @@ from uuid import UUID
 
 from nebula.client.administering import Administration
 from nebula.client.base_records import BaseRecords, end_normally
-from nebula.client.checked_calls import at_once, call, checked, checked_call, checks_itself
+from nebula.client.checked_calls import at_once, call, check_error_types, checked, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.jobs.dead_letters import LetterRoute
@@ -35,7 +35,7 @@ from nebula.client.core.producing.transactions import ABORT_S
 from nebula.client.core.records.building import Message, RecordValue
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
-from nebula.client.options import error_types, reading, required
+from nebula.client.options import reading, required
 from nebula.client.workers.letter_hook import PASSING, take_letter
 from nebula.client.workers.letters import end_failed_block
 from nebula.client.workers.methods import WorkerMethods
@@ -347,16 +347,16 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
 
         The failure may be transient, such as a database that is down, so the loop first gets the record again, six
         times within 15 s. Deterministic errors (ValueError, TypeError, KeyError and the like) send it to the
-        dead-letter topic immediately, as does any error with a record from `poll`. A cluster outage is raised. Headers
-        record the origin and the error, and `resend_dead_letters` sends the record back. A subclass's `publish` sees
-        each letter, and can change its topic and headers, but not its key and value.
+        dead-letter topic immediately, as do `GiveUp` and any error with a record from `poll`. A cluster outage is
+        raised. Headers record the origin and the error, and `resend_dead_letters` sends the record back. A subclass's
+        `publish` sees each letter, and can change its topic and headers, but not its key and value.
 
         :param errors: the exceptions to handle. Others are raised.
         :param tries: the number of attempts, whatever the error.
             A record from `poll` has only one, and a warning says so.
         :param pause: seconds before the second attempt; doubled before each further one.
         """
-        rules, route = RetryRules(error_types(errors), tries, pause), LetterRoute(topic)
+        rules, route = RetryRules(check_error_types("errors", errors), tries, pause), LetterRoute(topic)
 
         async def end(error: BaseException | None) -> bool:
             if self._tracer is not None and isinstance(error, Exception):

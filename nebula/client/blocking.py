@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
-from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, without_traceback
+from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.batches import Published
 from nebula.client.host import ClientHost, CoreCall
@@ -75,7 +75,7 @@ class Records(BaseRecords, ClosedByWith):
                     raise StopIteration
             return record
         except (ClientError, KeyboardInterrupt) as error:
-            raise without_traceback(error)  # noqa: B904  # it is the same error
+            raise raised_by(self, error)  # noqa: B904  # it is the same error
 
     if not TYPE_CHECKING:
         __aiter__ = ClosedByWith.__aenter__

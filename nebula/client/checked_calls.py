@@ -55,6 +55,8 @@ SchemaKind = str
 """avro, json or protobuf."""
 WorkerOrder = Literal["auto", "key", "partition"]
 TopicOrder = Literal["any", "strict"]
+HandlerContext = Literal["attempt", "thread"]
+ErrorTypes = type[Exception] | tuple[type[Exception], ...]
 NonNegativeSpan = float | timedelta
 """Seconds. Unlike a plain float, a negative number is refused instead of counting as 0."""
 Duration = float | timedelta
@@ -154,6 +156,20 @@ def _serializer(name: str, value: Any) -> Any:
     return value
 
 
+def check_error_types(name: str, value: Any) -> tuple[type[Exception], ...]:
+    """Check an exception type or a tuple of them, and return a tuple."""
+    kinds = value if isinstance(value, tuple) else (value,)
+    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
+        raise invalid_argument(name, value, "an exception type, or a tuple of exception types")
+    return kinds
+
+
+def _function(name: str, value: Any) -> Any:
+    if not callable(value):
+        raise invalid_argument(name, value, "a function")
+    return value
+
+
 def _tracing(name: str, value: Any) -> Any:
     if not isinstance(value, bool) and not hasattr(value, "get_tracer"):
         raise invalid_argument(name, value, "True, False, or an OpenTelemetry TracerProvider")
@@ -186,6 +202,7 @@ CHECKS: dict[str, Check] = {
     "Tracing": _tracing,
     "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
     "NonNegativeSpan": _non_negative_span, "Duration": _span, "TopicOrder": _one_of("any", "strict"),
+    "HandlerContext": _one_of("attempt", "thread"), "DeadLetterHook": _function, "ErrorTypes": check_error_types,
 }  # fmt: skip
 """The check for each annotation. Floats are seconds."""
 
@@ -199,6 +216,13 @@ def without_traceback(error: BaseException) -> BaseException:
         each.__context__ = each.__cause__
         each = each.__cause__
     return error
+
+
+def raised_by(owner: object, error: BaseException) -> BaseException:
+    """An error as a method of a client or a consumer raises it: with its cluster, and without a traceback."""
+    if (host := getattr(owner, "_host", None)) is not None:
+        host.claim(error)
+    return without_traceback(error)
 
 
 def checked(argument: Any) -> Any:
@@ -269,7 +293,7 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
             result = method(self, *(args if arguments is None else arguments(args, more)), **more)
             return result if run is None else run(result)
         except (ClientError, KeyboardInterrupt) as error:
-            raise without_traceback(error)  # noqa: B904  # it is the same error
+            raise raised_by(self, error)  # noqa: B904  # it is the same error
         except TypeError as wrong:
             if wrong.__traceback__ is None or wrong.__traceback__.tb_next is not None:
                 raise
@@ -399,6 +423,6 @@ def awaited(method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any
         try:
             return await begin(*args, **more)
         except ClientError as error:
-            raise without_traceback(error)  # noqa: B904  # it is the same error
+            raise raised_by(args[0], error)  # noqa: B904  # it is the same error
 
     return call

@@ -302,7 +302,7 @@ class ReactorHost(ClientHost):
         self.update_clock()
         promise = begin()
         deferred: Deferred[T] = Deferred(lambda _deferred: self.schedule(promise.abandon, unwanted))
-        self.loop.add_call(promise, lambda settled: _fire(deferred, settled))
+        self.loop.add_call(promise, lambda settled: _fire(self, deferred, settled))
         self.soon()
         return deferred
 
@@ -468,6 +468,7 @@ class RecordTarget:
         self._host.loop.soon(self.refused, error)
 
     def refused(self, error: ClientError) -> None:
+        self._host.claim(error)
         self._settle(Failure(without_traceback(error)))
 
     def _settle(self, result: Any) -> None:
@@ -478,10 +479,11 @@ class RecordTarget:
         self._host.schedule(self._host.core.publisher.withdraw, self._topic, self)
 
 
-def _fire(deferred: Deferred[T], promise: Promise[T]) -> None:
+def _fire(host: ClientHost, deferred: Deferred[T], promise: Promise[T]) -> None:
     if deferred.called:
         return
     if promise.error is not None:
+        host.claim(promise.error)
         deferred.errback(Failure(without_traceback(promise.error)))
     else:
         deferred.callback(promise.value())

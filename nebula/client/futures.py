@@ -79,8 +79,14 @@ class FutureOutcomes:
     """Settles the futures of one client in order, outside the producer's own calls,
     since their callbacks may publish."""
 
-    def __init__(self, loop: Loop, unheard: Callable[[BaseException], object]) -> None:
-        self.unheard = unheard
+    def __init__(
+        self,
+        loop: Loop,
+        unheard: Callable[[BaseException], object],
+        claim: Callable[[BaseException], object] = lambda _error: None,
+    ) -> None:
+        """`claim` is `ClientHost.claim`."""
+        self.unheard, self._claim = unheard, claim
         self._loop = loop
         self._due: list[tuple[PublishFuture, Published | ClientError]] = []
 
@@ -95,6 +101,7 @@ class FutureOutcomes:
             if isinstance(outcome, dict):
                 future.resolve(outcome)
             else:
+                self._claim(outcome)
                 future.reject(outcome, self.unheard)
 
 

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.consumer import Consumer
+from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Target
 from nebula.client.core.values import MAX_TIMEOUT_S
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientError, NoSuchTopic
 
 if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
@@ -123,6 +124,26 @@ class ClientHost(ABC):
         from nebula.client.tracing import ClientTracer
 
         return ClientTracer(self.core.cluster, group)
+
+    def claim(self, error: BaseException) -> None:
+        """Note on a client's error which cluster it concerns, before the program gets it."""
+        if isinstance(error, ClientError):
+            cluster = self.core.cluster
+            addresses = frozenset(map(str, (*cluster.seeds, *cluster.metadata.nodes.values())))
+            vars(error).setdefault("_cluster", (cluster.metadata.cluster_id, addresses))
+
+    def is_own_outage(self, error: Exception) -> bool:
+        """Whether an error means that this client's cluster is unavailable. A missing topic does not, and neither does
+        the error of a client of another cluster. Of two clients that have not both connected, the addresses tell.
+        """
+        if not is_transient(error) or isinstance(error, NoSuchTopic) or isinstance(error.__cause__, NoSuchTopic):
+            return False
+        if (origin := vars(error).get("_cluster")) is None:
+            return True
+        (cluster_id, addresses), own = origin, self.core.cluster
+        if cluster_id and own.metadata.cluster_id:
+            return bool(cluster_id == own.metadata.cluster_id)
+        return not addresses.isdisjoint(map(str, (*own.seeds, *own.metadata.nodes.values())))
 
     def log_failure(self, text: str, error: Exception) -> None:
         """Log an error of the program with its exception, which error trackers such as Sentry report."""

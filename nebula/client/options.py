@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
-from nebula.client.checked_calls import CHECKS, made
+from nebula.client.checked_calls import CHECKS, Duration, ErrorTypes, NonNegativeSpan, TopicOrder, made
 from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.client import Consume, GroupProtocol
 from nebula.client.core.connections.network import Address, Brokers, addresses_of
@@ -15,6 +15,7 @@ from nebula.client.core.membership.group import RebalanceListener
 from nebula.client.core.settings import (
     Acks,
     AtLeastOne,
+    AtLeastZero,
     CodecName,
     Isolation,
     Mechanism,
@@ -25,7 +26,6 @@ from nebula.client.core.settings import (
 )
 from nebula.client.core.values import (
     check_integer,
-    invalid_argument,
 )
 from nebula.errors.client import InvalidArgument
 
@@ -93,14 +93,6 @@ def reading(
     return given
 
 
-def error_types(errors: Any) -> tuple[type[Exception], ...]:
-    """The argument `errors` as a tuple."""
-    kinds = errors if isinstance(errors, tuple) else (errors,)
-    if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
-        raise invalid_argument("errors", errors, "an exception type, or a tuple of exception types")
-    return kinds
-
-
 # The keyword arguments of clients and of `consume`,
 # so that editors complete them and type checkers find a misspelt one.
 #
@@ -165,3 +157,17 @@ class ConsumeArguments(TypedDict, total=False):
     instance: str | None
     give_up: Span | None
     listener: RebalanceListener | None
+
+
+class JobArguments(TypedDict, total=False):
+    """The keyword arguments of `run_jobs`, besides those in its signature. `run` explains them."""
+
+    tries: AtLeastOne | None
+    give_up_on: ErrorTypes
+    pause: NonNegativeSpan
+    max_pause: Duration | None
+    dead_letter_topic: str | None
+    prefetch: AtLeastZero
+    topic_order: TopicOrder
+    offset: Where
+    stop_timeout: NonNegativeSpan

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import atexit
 import logging
-import math
 import os
 import signal
 import socket
@@ -47,12 +46,14 @@ class ClientSession(ClientHost):
 
     def __init__(self, addresses: Sequence[Address], settings: Settings, tls: ssl.SSLContext | None) -> None:
         self._tls = tls
+        self._process = 0
+        """The ID of the process in which the thread runs; 0 before it has started."""
         self.thread = IOThread(tls, lambda: opened(self))
         self.core = Core(self.thread.loop, self.thread, self.thread, addresses, settings)
         self.core.cluster.name_process(socket.gethostname(), os.getpid())
         self._forked = False
         self._unheard: list[BaseException] = []
-        self._outcomes = FutureOutcomes(self.core.loop, self.unheard)
+        self._outcomes = FutureOutcomes(self.core.loop, self.unheard, self.claim)
         self._successor: ClientSession | None = None
         self._succession = threading.Lock()
         finish_when_stopped()  # a web server's threads cannot ask for it, and its main thread makes no call
@@ -60,6 +61,8 @@ class ClientSession(ClientHost):
     @property
     def live(self) -> ClientSession:
         """The session to use in this process."""
+        if self._process != os.getpid() and self in _open:
+            self._note_fork()
         if not self._forked:
             return self
         with self._succession:
@@ -72,6 +75,13 @@ class ClientSession(ClientHost):
                 if self.core.cluster.closed:
                     self._successor.close(0.0)
         return self._successor.live
+
+    def _note_fork(self) -> None:
+        """Do what Python's fork hook does. A server that forks in C, as uWSGI does, need not run it."""
+        with _noting_fork.setdefault(os.getpid(), threading.Lock()):
+            if self in _open:
+                self.leave_to_parent(between_turns=False)
+                del _open[self]
 
     def schedule(self, act: Callable[..., object], *args: Any) -> None:
         if not self.thread.submit(act, *args):
@@ -196,8 +206,8 @@ class ClientSession(ClientHost):
 # members leave first, and it then exits as it would have. A program that handles the signal must close its clients
 # itself.
 #
-# Workers need the program's threads or event loop to finish their handlers. So the first signal only stops them,
-# and `run` returns. If the program does not end by itself soon after that, the signal is sent again.
+# Workers need the program's threads or event loop to finish their handlers. So a signal only stops them, and `run`
+# returns. If the program does not end by itself soon after that, the signal is sent again.
 
 SIGNALS = ("SIGTERM", "SIGHUP")
 """The signals that terminate a process unless it handles them."""
@@ -212,6 +222,8 @@ NOTICE_S = 2.0
 """Seconds of waiting at exit after which the reason is logged."""
 _open: dict[ClientSession, None] = {}
 """The sessions whose threads run, oldest first."""
+_noting_fork: dict[int, threading.Lock] = {}
+"""A lock for each process ID. A lock from before a fork may be held by a thread that the child lacks."""
 _paused: list[ClientSession] = []
 """The sessions that a fork has paused between loop iterations."""
 
@@ -223,7 +235,13 @@ _signalled_process = 0
 """The id of the process whose workers a signal has stopped."""
 
 
+def _own_sessions() -> list[ClientSession]:
+    """The open sessions whose threads run in this process."""
+    return [each for each in list(_open) if each._process == os.getpid()]
+
+
 def opened(session: ClientSession) -> None:
+    session._process = os.getpid()
     _open[session] = None
     parent = sys.modules.get("multiprocessing.process")
     # At its end, such a process does not run what atexit has.
@@ -242,7 +260,7 @@ def closed(session: ClientSession) -> None:
 
 
 def _before_fork() -> None:
-    for session in list(_open):
+    for session in _own_sessions():
         if session.thread.turn.acquire(timeout=PAUSED_S):
             _paused.append(session)
 
@@ -265,8 +283,8 @@ def _after_fork_in_child() -> None:
 
 def _end() -> None:
     """Close the clients that are still open when the program exits."""
-    if _open:
-        _close(max(session.core.settings.delivery_timeout for session in _open))
+    if sessions := _own_sessions():
+        _close(max(session.core.settings.delivery_timeout for session in sessions))
 
 
 def abandon_sessions() -> None:
@@ -276,7 +294,7 @@ def abandon_sessions() -> None:
 
 def _close(seconds: float) -> None:
     """Close all sessions at the same time."""
-    sessions = list(_open)
+    sessions = _own_sessions()
     _open.clear()
     began = time.monotonic()
     try:
@@ -324,17 +342,20 @@ def finish_when_stopped() -> None:
 
 
 def _stop_workers(number: int) -> bool:
-    """Stop the workers, unless an earlier signal has. Returns whether there are any."""
+    """Stop the workers. Returns whether there are any, so that the process must not end yet."""
     global _signalled_process
-    sources = [(session, source) for session in list(_open) for source in session.core.sources]
-    if not sources or _signalled_process == os.getpid():
+    sources = [source for session in _own_sessions() for source in session.core.sources]
+    if _signalled_process == os.getpid():
+        # A service manager and a wrapper may both send the signal. Workers that have started since do not count.
+        return any(source.is_stopping for source in sources)
+    if not sources:
         return False
     _signalled_process = os.getpid()
-    for session, source in sources:
-        session.thread.submit(source.stop_by, math.inf)
+    for source in sources:
+        source.stop()
 
     def signal_again() -> None:
-        while not all(source.is_over for _session, source in sources):
+        while not all(source.is_over for source in sources):
             time.sleep(WORKER_POLL_S)
         time.sleep(STOPPED_S)
         os.kill(os.getpid(), number)

@@ -46,6 +46,7 @@ FREE = {
     "Any", "Value", "RecordValue", "str | bytes | None", "Message", "Iterable[Any]", "Wanted", "AclFilter",
     "Iterable[Acl]", "OpenTransaction", "Callable[..., Any]",
     "type[Exception] | tuple[type[Exception], ...]", "Unpack[ConsumeArguments]", "Unpack[SettingArguments]",
+    "Unpack[JobArguments]",
 }  # fmt: skip
 """Annotations whose arguments have a check of their own, or may be anything."""
 

@@ -112,7 +112,11 @@ class ExitTests(SynchronousTestCase):
         """If this failed, SIGTERM would interrupt handlers, or the program would never end."""
         self.start()
         Coordinator(self.world)
-        source = self.world.call(self.core.job_source(["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1)))
+        source = self.world.call(
+            self.core.job_source(
+                ["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1, schedule=self.session.schedule)
+            )
+        )
         threads = []
 
         def thread(target, **_options):
@@ -158,8 +162,31 @@ class ExitTests(SynchronousTestCase):
         self.world.wait = wait
         self.assertRaises(DeliveryUnknown, at_once, self.session.published(None, 1))
 
-    def test_second_signal_does_not_wait_for_workers(self):
-        """If this failed, a process whose handler hangs would ignore every SIGTERM."""
+    def test_second_signal_waits_for_a_stopping_worker(self):
+        """If this failed, a SIGTERM that a wrapper repeats would interrupt the running handlers."""
+        self.start()
+        Coordinator(self.world)
+        source = self.world.call(self.core.job_source(["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1)))
+        self.patch(session, "_signalled_process", session.os.getpid())
+        source.stop()
+        session._stopped(signal.SIGTERM, None)
+        self.assertEqual(self.ends, [])
+        self.world.call(source.ended())
+        session._stopped(signal.SIGTERM, None)
+        self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])
+
+    def test_a_fork_without_hooks(self):
+        """If this failed, a child of uWSGI would wait for its parent's thread, in a publish or at its exit."""
+        future = self.start()
+        session.os.getpid = lambda: 8
+        session._end()
+        self.assertFalse(future.done())
+        self.assertIsNot(self.session.live.core, self.core)
+        self.assertEqual(list(session._open), [self.session.live])
+        future.cancel()
+
+    def test_second_signal_does_not_wait_for_later_workers(self):
+        """If this failed, a program that calls `run` in a loop would ignore every SIGTERM."""
         self.start()
         Coordinator(self.world)
         self.world.call(self.core.job_source(["stars"], 200, Consume(group="g"), SourceOptions(1, None, 1, 1)))

@@ -1,8 +1,10 @@
 """The decisions about a failed attempt, as tables."""
 
+import io
+
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client import Retry
+from nebula.client import GiveUp, Retry
 from nebula.client.core.jobs.job import AttemptHistory, NextAttempt, RetryReason
 from nebula.client.core.jobs.policy import (
     MAX_RELEASED,
@@ -14,6 +16,7 @@ from nebula.client.core.jobs.policy import (
     choose_wait,
     decide,
 )
+from nebula.errors import NoSuchTopic
 
 TIER = "quick"
 
@@ -57,6 +60,24 @@ class DecisionTests(SynchronousTestCase):
             ({"errors": (KeyError,)}, 1, Retry(3), {}, 3),
             ({"errors": ()}, 1, Retry(3), {}, RAISE),
             ({"errors": (), "tries": 1}, 9, OSError(), {"is_outage": True}, 0.5),
+        )
+
+    def test_errors_without_a_second_attempt(self):
+        """If this failed, a transient error would make a dead letter at once, or a hopeless job would be retried."""
+        jobs, undecodable = HOURS | {"give_up_on": ()}, {"is_undecodable": True}
+        self.check(
+            (jobs, 1, ValueError(), {}, 0.5),
+            (jobs | {"tries": 9}, 1, ValueError(), undecodable, DEAD_LETTER),
+            ({"tries": 9}, 1, ValueError(), undecodable, 0.5),
+            (jobs, 1, GiveUp(), {}, DEAD_LETTER),
+            ({"give_up_on": (Exception,)}, 1, OSError(), {}, DEAD_LETTER),
+            ({"give_up_on": (Exception,)}, 1, Retry(3), {}, 3),
+            ({}, 1, io.UnsupportedOperation(), {}, 0.5),
+            ({"errors": ()}, 1, GiveUp(), {}, RAISE),
+            ({"errors": (KeyError,)}, 5, NoSuchTopic(), {}, 8),
+            ({"errors": (KeyError,)}, 6, NoSuchTopic(), {}, RAISE),
+            ({}, 6, ExceptionGroup("", [Retry(2, count=False), ExceptionGroup("", [Retry(4, count=False)])]), {}, 4),
+            ({}, 1, ExceptionGroup("", [GiveUp(), OSError()]), {}, 0.5),
         )
 
     def test_history(self):

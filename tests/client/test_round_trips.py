@@ -19,7 +19,7 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, Final, Generic, NamedTuple, Self, TypeVar
+from typing import Any, Final, Generic, Literal, NamedTuple, Self, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -29,6 +29,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 from typing_extensions import TypeAliasType
 
+from nebula.client import Message
 from nebula.client.core.records.building import encoded
 from nebula.client.serialization.instances import check_target
 from tests.client.test_serialization import Codec, Status, record_of
@@ -263,6 +264,16 @@ class AnnotationTests(SynchronousTestCase):
         self.check(AbstractSet[date], {day})
         for container in (Collection, Iterable, MutableSequence):
             self.check(container[date], [day])
+
+    def test_classes_that_cannot_be_told_apart(self):
+        """If this failed, one kind of job would run as another, or distinct classes would be refused."""
+        delete, welcome = (make_dataclass(name, [("user", int)]) for name in ("Delete", "Welcome"))
+        record = Message("t", 0, 0, 0, None, encoded(welcome(7), "value"), ())
+        self.assertRaisesRegex(ValueError, "fits both Delete and Welcome", record.json, delete | welcome)
+        for member in (("user", str), ("user", float), ("recipient", int)):
+            self.assertEqual(record.json(make_dataclass("Other", [member]) | welcome), welcome(7))
+        kinds = [make_dataclass(name, [("kind", Literal[name])]) for name in "ab"]
+        self.check(kinds[0] | kinds[1], kinds[1]("b"))
 
     def test_a_union_of_containers(self):
         """If this failed, the items would be read as the first class, and lose the members that it lacks."""

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import random
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -22,10 +23,10 @@ from twisted.internet.task import deferLater
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from nebula.client import NebulaClient, aio, deferred
+from nebula.client import GiveUp, NebulaClient, aio, deferred
 from nebula.client.checked_calls import at_once
 from nebula.client.core.records.building import counted_deliveries
-from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TransactionMisuse
+from nebula.errors import ConnectionRefused, InvalidArgument, RecordTooLarge, TimedOut, TransactionMisuse
 from nebula.testing import Broker
 from tests.client.test_contract import PATIENCE, got, program
 from tests.support.tiers import in_tier
@@ -97,6 +98,50 @@ class Workers(WithBroker):
         self.assertEqual(([each.offset for each in finished[30:]], self.lag()), ([0, 1], 0))
         by_key = sorted(finished, key=lambda each: each.key)
         self.assertEqual(by_key, sorted(finished, key=lambda each: (each.key, each.offset)))
+
+    @program
+    async def test_run_jobs(self):
+        """If this failed, a client would lack `run_jobs`, or its retries would lose their count or their hook."""
+        attempts, failures = [], []
+
+        async def handle(record):
+            attempts.append(record.attempt)
+            raise ValueError if record.attempt < 3 else GiveUp
+
+        def note(record, error):
+            failures.append((record.topic, record.value, type(error)))
+            self.stop.set()
+
+        self.other.publish("in", None, "job")
+        client = self.make(self.broker.bootstrap, **SETTINGS)
+        options = {"pause": 0.01, "on_dead_letter": note, "stop": self.stop, "timeout": PATIENCE}
+        await got(client.run_jobs(self.handler(handle), "in", group="g", **options))
+        await got(client.close())
+        self.assertEqual((attempts, failures, len(self.letters())), ([1, 2, 3], [("in", b"job", GiveUp)], 1))
+
+    @program
+    async def test_only_an_outage_of_its_own_cluster_is_free(self):
+        """If this failed, the outage of another cluster would have a record retried for ever."""
+        down = self.enterContext(socket.socket())
+        down.bind(("127.0.0.1", 0))  # it does not listen
+        hurried = {"timeout": 0.1, "delivery_timeout": 0.1, "first_contact": 0.1}
+        far, near = self.make(down.getsockname(), **hurried), self.make(self.broker.bootstrap, **SETTINGS)
+        self.other.publish_many("in", [("k", "topics"), ("k", "publish"), ("k", "own")])
+        errors = []
+
+        async def handle(record):
+            if record.text() != "own":
+                await got(far.topics() if record.text() == "topics" else far.publish("out", None, "v"))
+            elif not errors:
+                errors.append(error := TimedOut())
+                near._host.claim(error)
+                raise error
+            self.stop.set()
+
+        await self.work(handle, tries=1)
+        for client in (far, near):
+            await got(client.close(0))
+        self.assertEqual(([each.text() for each in self.letters()], self.lag()), (["topics", "publish"], 0))
 
     @program
     async def test_any_exception_uses_an_attempt(self):

@@ -13,7 +13,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
-from nebula.errors import AuthenticationFailed
+from nebula.client.workers import pool
+from nebula.errors import AuthenticationFailed, InvalidGroup
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
@@ -62,6 +63,43 @@ class ThreadTests(WorkerCase):
             self.broker.wait_until_consumed("g")
         self.assertEqual((seen, [each.exc_info[0] for each in logs.records]), ([None] * 3, [OSError]))
         self.assertEqual([each.key for each in self.client.consume("in-dead", until_end=True)], [b"k"])
+
+    def test_each_thread_of_run_jobs_keeps_a_context_of_its_own(self):
+        """If this failed, handlers would share their caller's connection, or open one for each job."""
+        connection, seen, stop = ContextVar("connection", default=None), [], threading.Event()
+        self.addCleanup(connection.reset, connection.set("of the caller"))
+
+        def handle(_job):
+            seen.append(connection.get())
+            connection.set("of the thread")
+            if len(seen) == 2:
+                stop.set()
+
+        self.client.publish("in", "k", "second")
+        self.client.run_jobs(handle, "in", group="g", stop=stop, timeout=PATIENCE)
+        self.assertEqual(seen, [None, "of the thread"])
+
+    def test_a_group_that_becomes_a_queue_keeps_its_position(self):
+        """If this failed, the error's advice would have finished jobs run again, or skip waiting ones."""
+        self.client.run(len, "in", group="g", timeout=0.3)
+        self.client.publish_many("in", [(str(number), "waiting") for number in range(5)])
+        refusal = str(self.assertRaises(InvalidGroup, self.client.run_jobs, len, "in", group="g"))
+        self.assertIn("handled again: nebula group delete g", refusal)
+        advice = re.search("`nebula (.*)`", refusal)[1].split()
+        subprocess.run(
+            [sys.executable, "-m", "nebula", *advice, "-b", self.broker.bootstrap], check=True, capture_output=True
+        )
+        self.assertEqual([job.text() for job in self.broker.run_due_jobs(len, "in", group="g-jobs")], ["waiting"] * 5)
+
+    def test_hung_threads_are_bounded(self):
+        """If this failed, a provider that hangs would have a worker start threads without end."""
+        self.patch(pool, "MAX_OVERDUE_THREADS", 5)
+        started, release = [], threading.Event()
+        self.addCleanup(release.set)
+        options = {"time_limit": 0.05, "tries": 99, "pause": 0, "timeout": PATIENCE}
+        with self.assertRaisesRegex(TimeoutError, "5 of its threads"):
+            self.client.run(lambda job: started.append(job) or release.wait(), "in", group="g", **options)
+        self.assertEqual([each.attempt for each in started], [1, 2, 3, 4, 5])
 
     def test_timeout_while_a_retry_waits(self):
         """If this failed, the manual would be wrong about which workers wait for their retries."""

@@ -18,7 +18,6 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from inspect import get_annotations
 from types import NoneType, UnionType
 from typing import (
     Annotated,
@@ -36,6 +35,7 @@ from typing import (
 )
 from uuid import UUID
 
+from nebula.client.annotations import written_annotations
 from nebula.client.serialization.pydantic_models import (
     CACHED_CLASSES,
     VALIDATOR_ERRORS,
@@ -231,7 +231,7 @@ def _alternatives(hint: Any) -> list[Any]:
 
 def _build_union(hints: Sequence[Any], plain: Any, path: str, reading: ReadMode) -> Any:
     """Use the class that the record names.
-    Without such a name, use the type that fits best; of equal ones, the first."""
+    Without such a name, use the type that fits best. Of equal ones, use the first, unless they are classes."""
     hints = [each for hint in hints for each in _alternatives(hint)]
     named = _named(hints, plain)
     if not named and (float if isinstance(plain, JsonNumber) else type(plain)) in hints:
@@ -251,35 +251,42 @@ def _build_union(hints: Sequence[Any], plain: Any, path: str, reading: ReadMode)
             except ValueError as error:
                 errors.append(str(error))
                 continue
-            if not named and isinstance(plain, Mapping) and BRANCH_KEY in plain:
+            if not named and isinstance(plain, Mapping) and at + 1 < len(candidates):
                 _refuse_twins(hint, candidates[at + 1 :], plain, path, attempt)
             return found
     raise ValueError("; or ".join(errors))
 
 
 def _refuse_twins(chosen: Any, others: Sequence[Any], plain: Mapping[str, Any], path: str, reading: ReadMode) -> None:
-    """:raises ValueError: no class has the record's name, and a second one fits as well,
-    so the choice would be a guess."""
+    """:raises ValueError: the record names no class, and a second one fits as well, so the choice would be a guess."""
+    name = plain.get(BRANCH_KEY)
+    if name is None:  # a dict is the same, whichever type it is read as
+        others = [each for each in others if _is_own_class(each)] if _is_own_class(chosen) else []
     for other in others:
         if _rank(other, plain) == _rank(chosen, plain):
             try:
                 instance_of(other, plain, path, reading)
             except ValueError:
                 continue
-            raise ValueError(
-                f"{path} is a {plain[BRANCH_KEY]}, which fits both {chosen.__name__} and {other.__name__}: "
-                "name each class as its record"
-            )
+            both = f"fits both {chosen.__name__} and {other.__name__}"
+            if name is None:
+                raise ValueError(f"{path} {both}: give each class a field of its own, such as kind: Literal['name']")
+            raise ValueError(f"{path} is a {name}, which {both}: name each class as its record")
+
+
+def _is_own_class(hint: Any) -> bool:
+    return isinstance(hint, type) and (is_dataclass(hint) or _is_model(hint))
 
 
 def _rank(hint: Any, plain: Any) -> tuple[int, ...]:
     """The lower, the better a type fits.
-    For a record that names its type, a similar name counts too, and then the types of the fields."""
-    if not isinstance(plain, Mapping) or not isinstance(name := plain.get(BRANCH_KEY), str):
+    For a record that names its type, a similar name counts too. Last, the types of the fields do."""
+    if not isinstance(plain, Mapping):
         return _misfit(hint, plain)
-    known = _field_hints(hint) if isinstance(hint, type) else {}
+    name, known = plain.get(BRANCH_KEY), _field_hints(hint) if isinstance(hint, type) else {}
+    has_other_name = isinstance(name, str) and loose_name(getattr(hint, "__name__", "")) != loose_name(name)
     converted = sum(known.get(key) is float and type(each) is int for key, each in plain.items())
-    return *_misfit(hint, plain), loose_name(getattr(hint, "__name__", "")) != loose_name(name), converted
+    return *_misfit(hint, plain), has_other_name, converted
 
 
 def _named(hints: Sequence[Any], plain: Any) -> list[Any]:
@@ -340,7 +347,7 @@ def _field_hints(cls: Any) -> dict[str, Any]:
         return {}
     with suppress(TypeError):  # the members of a typed dict can do without their types
         return _annotations(cls)
-    return {name: Any if isinstance(hint, ForwardRef) else hint for name, hint in cls.__annotations__.items()}
+    return {name: Any if isinstance(hint, ForwardRef) else hint for name, hint in written_annotations(cls).items()}
 
 
 @lru_cache(maxsize=CACHED_CLASSES)
@@ -365,7 +372,7 @@ def _bound(hints: dict[str, Any], cls: Any, arguments: tuple[Any, ...]) -> dict[
     if not hasattr(cls, "__orig_bases__"):
         return hints
     variables = dict(zip(getattr(cls, "__parameters__", ()), arguments, strict=False))
-    own = get_annotations(cls)
+    own = written_annotations(cls)
     bound = {name: _substituted(hint, variables) for name, hint in hints.items() if name in own}
     for base in vars(cls).get("__orig_bases__", cls.__bases__):
         parent = get_origin(base) or base

@@ -27,6 +27,7 @@ from functools import cached_property, lru_cache, partial
 from types import UnionType
 from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
+from nebula.client.annotations import written_annotations
 from nebula.client.serialization.text_forms import as_text, enum_member, protobuf_duration
 from nebula.records.branches import BRANCH_KEY, BranchName, short_name
 from nebula.records.json_text import JsonNumber
@@ -491,7 +492,7 @@ def _schema_of_hint(hint: Any, seen: dict[type, CoreNode]) -> CoreNode:
     if cls in seen:
         return seen[cls]
     if issubclass(cls, tuple) and hasattr(cls, "_fields"):
-        inner = [_schema_of_hint(each, seen) for each in cls.__annotations__.values()]
+        inner = [_schema_of_hint(each, seen) for each in written_annotations(cls).values()]
     if inner:
         key = "values_schema" if issubclass(cls, Mapping) else "items_schema"
         return {"type": "any", key: {"type": "union", "choices": inner[1:] if key == "values_schema" else inner}}

@@ -7,11 +7,12 @@ import sys
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
-from contextvars import copy_context
+from contextvars import Context, copy_context
 from dataclasses import is_dataclass
 from types import FrameType, TracebackType, coroutine
 from typing import Any
 
+from nebula.client.annotations import signature_of
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
@@ -24,6 +25,16 @@ ASYNC_HANDLER = "a plain function; for `async def`, use nebula.client.aio.Client
 HOOK = "a function that takes a record and returns a context manager, such as one with @contextmanager"
 AttemptHook = Callable[[Message], AbstractContextManager[Any, Any] | AbstractAsyncContextManager[Any, Any]]
 """Returns the context manager in which one attempt runs."""
+DeadLetterHook = Callable[[Message, Exception], object]
+"""Takes a record that has become a dead letter, and its last error."""
+
+
+class HandlerSlot:
+    """One thread or task of a worker."""
+
+    hook_context: Context | None = None
+    """The context variables within `around_attempt`, when its latest attempt began or failed."""
+    has_ended = False
 
 
 class WorkerFault(BaseException):
@@ -35,7 +46,13 @@ class Handler:
     """A program's handler, with the decoding of its argument and the hook around each attempt."""
 
     def __init__(
-        self, function: Any, into: Any, decode: Callable[[Message, Any], Awaitable[Any]], host: ClientHost, hook: Any
+        self,
+        function: Any,
+        into: Any,
+        decode: Callable[[Message, Any], Awaitable[Any]],
+        host: ClientHost,
+        hook: Any,
+        on_dead_letter: DeadLetterHook | None,
     ) -> None:
         """:raises InvalidArgument: the function cannot be a handler.
         Otherwise each record would fail, and become a dead letter."""
@@ -54,26 +71,47 @@ class Handler:
             )
         if hook is not None and not (callable(hook) and _accepts(hook, 1)):
             raise invalid_argument("around_attempt", hook, HOOK)
+        if on_dead_letter is not None and not _accepts(on_dead_letter, 2):
+            raise invalid_argument("on_dead_letter", on_dead_letter, "a function of (record, error)")
+        if host.blocks and inspect.iscoroutinefunction(on_dead_letter):
+            raise invalid_argument("on_dead_letter", on_dead_letter, ASYNC_HANDLER)
+        self._on_dead_letter = on_dead_letter
         self._function, self._into, self._decode, self._host, self._hook = function, into, decode, host, hook
         if into is None and (wanted := _value_class(function)):
             raise InvalidArgument(f"the handler takes {wanted}, but would get a record: pass into={wanted}")
 
-    def call(self, record: Message) -> Coroutine[Any, Any, None]:
+    def call(self, record: Message, slot: HandlerSlot) -> Coroutine[Any, Any, None]:
         """Call the handler, within the hook, and wait for its end."""
-        return self._call(record) if self._hook is None else self._call_in_hook(record)
+        return self._call(record) if self._hook is None else self._call_in_hook(record, slot)
 
-    async def _call_in_hook(self, record: Message) -> None:
+    async def report_dead_letter(self, record: Message, error: Exception) -> None:
+        """Call `on_dead_letter`, and wait for its end."""
+        if self._on_dead_letter is not None:
+            await self._finish(self._on_dead_letter(record, error))
+
+    async def _call_in_hook(self, record: Message, slot: HandlerSlot) -> None:
+        slot.hook_context = None
         manager = self._hook(record)
         if isinstance(manager, AbstractAsyncContextManager) and not self._host.blocks:
             async with manager:
-                await self._call(record)
+                await self._call_keeping_context(record, slot)
         elif isinstance(manager, AbstractContextManager):
             with manager:
-                await self._call(record)
+                await self._call_keeping_context(record, slot)
         else:
             if inspect.iscoroutine(manager):
                 manager.close()
             raise WorkerFault from invalid_argument("around_attempt", self._hook, HOOK)
+
+    async def _call_keeping_context(self, record: Message, slot: HandlerSlot) -> None:
+        """A failure is logged only after the hook, which may suppress or replace it. An error tracker must still see
+        the context that the hook has set up."""
+        slot.hook_context = copy_context()
+        try:
+            await self._call(record)
+        except Exception:
+            slot.hook_context = copy_context()
+            raise
 
     async def _call(self, record: Message) -> None:
         if self._into is None:
@@ -139,7 +177,7 @@ def _value_class(function: Callable[..., Any]) -> str:
 
 def _accepts(function: Callable[..., Any], arguments: int) -> bool:
     try:
-        inspect.signature(function).bind(*[None] * arguments)
+        signature_of(function).bind(*[None] * arguments)
     except TypeError:
         return False
     except ValueError:  # a built-in function without a signature

@@ -4,12 +4,23 @@ from __future__ import annotations
 
 import inspect
 import threading
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
-from nebula.client.checked_calls import Duration, NonNegativeSpan, TopicOrder, WorkerOrder, call, checked
+from nebula.client.checked_calls import (
+    Duration,
+    ErrorTypes,
+    HandlerContext,
+    NonNegativeSpan,
+    TopicOrder,
+    WorkerOrder,
+    call,
+    check_error_types,
+    checked,
+    checked_call,
+)
 from nebula.client.core.arguments import suggest_argument
 from nebula.client.core.client import Consume
 from nebula.client.core.jobs.dead_letters import LetterRoute
@@ -19,9 +30,9 @@ from nebula.client.core.membership.coordinated_group import is_pattern
 from nebula.client.core.records.building import Message
 from nebula.client.core.settings import AtLeastOne, AtLeastZero
 from nebula.client.core.values import invalid_argument
-from nebula.client.options import OF_CLIENT, ConsumeArguments, error_types, reading
+from nebula.client.options import OF_CLIENT, ConsumeArguments, JobArguments, reading
 from nebula.client.serialization.methods import SchemaMethods
-from nebula.client.workers.handler import AttemptHook, Handler
+from nebula.client.workers.handler import AttemptHook, DeadLetterHook, Handler
 from nebula.client.workers.letters import LetterMethods
 from nebula.client.workers.pool import HandlerPool, PoolOptions
 from nebula.errors.client import InvalidArgument
@@ -33,17 +44,26 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 BUFFER = 10_000
 """The default maximum of a worker's unfinished records."""
+JOB_RETRY_S = 86_400.0
+"""The default time for which `run_jobs` retries a job: a day."""
+OF_RUN = OF_CLIENT | dict.fromkeys(
+    ("order", "errors", "buffer", "context", *ConsumeArguments.__annotations__), "it is an argument of run"
+)
 STOP_TIMEOUT_S = 25.0
 """The default time for which a stop waits for running handlers. Kubernetes kills a process after 30 s."""
 
 
-def _check_names(more: Iterable[str]) -> None:
-    """:raises TypeError: `run` has no argument of one of these names. The message suggests a correction."""
-    for name in more:
-        if name not in ConsumeArguments.__optional_keys__:
-            own = inspect.signature(checked(WorkerMethods).run).parameters.values()
-            names = [*(each.name for each in own if each.kind is each.KEYWORD_ONLY), *ConsumeArguments.__annotations__]
-            raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, names, OF_CLIENT)}")
+def _check_names(given: Iterable[str], method: Any, more: Iterable[str], others: Mapping[str, str]) -> None:
+    """Check the names of a method's further keyword arguments. `others` has hints for those that belong elsewhere.
+
+    :raises TypeError: one is not in `more`. The message suggests a correction.
+    """
+    for name in given:
+        if name not in more:
+            own = [
+                each.name for each in inspect.signature(method).parameters.values() if each.kind is each.KEYWORD_ONLY
+            ]
+            raise TypeError(f"unknown argument {name!r}: {suggest_argument(name, [*own, *more], others)}")
 
 
 def _event_of(deferred: Any) -> threading.Event:
@@ -101,6 +121,67 @@ class WorkerMethods(LetterMethods):
 
     _clock_ahead_ms = 0
     """How far a test has advanced the broker's clock. A relative due time counts from that clock."""
+    _new_pool: Callable[..., HandlerPool] = HandlerPool
+    """`nebula.testing` has a pool that runs jobs in the caller's thread."""
+
+    @call
+    async def run_jobs(
+        self,
+        handler: Callable[[T], object] | Callable[[T, Message], object] | Callable[[Message], object],
+        topic: str | Sequence[str],
+        *,
+        group: str,
+        into: type[T] | UnionType | None = None,
+        concurrency: AtLeastOne = 1,
+        retry_for: Duration = JOB_RETRY_S,
+        time_limit: Duration | None = None,
+        around_attempt: AttemptHook | None = None,
+        on_dead_letter: DeadLetterHook | None = None,
+        stop: Any = None,
+        timeout: NonNegativeSpan | None = None,
+        **more: Unpack[JobArguments],
+    ) -> None:
+        """Run the jobs of a queue, until it is stopped. The workers of a group share its jobs, in no order.
+
+        ::
+
+            client.run_jobs(send_mail, "mails", group="mailers")
+
+        A job is finished when its handler has returned. If the handler raises, the job is retried with growing pauses,
+        and becomes a dead letter after a day. Only `GiveUp` and a record that cannot be decoded end it at once.
+        SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait for the running handlers.
+
+        :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The
+            blocking client calls it in threads, each of which begins with an empty context. The other two await it.
+        :param into: the class of the values, as for `decode`.
+        :param concurrency: the maximum number of handlers that run at the same time.
+        :param retry_for: the time from a job's first failure to its last attempt.
+        :param time_limit: the seconds after which an attempt fails with TimeoutError.
+        :param around_attempt: takes a record, and returns the context manager in which its attempt runs.
+        :param on_dead_letter: takes a record that has become a dead letter, and its last error.
+        :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
+        :param timeout: stop after this many seconds without a job; None: never.
+        :param more: as for `run`: tries, give_up_on, pause, max_pause, dead_letter_topic, prefetch, topic_order, offset
+            and stop_timeout.
+        """
+        _check_names(more, WorkerMethods.run_jobs, JobArguments.__annotations__, OF_RUN)
+        await _checked_run(
+            self,
+            handler,
+            topic,
+            group=group,
+            into=into,
+            concurrency=concurrency,
+            retry_for=retry_for,
+            time_limit=time_limit,
+            around_attempt=around_attempt,
+            on_dead_letter=on_dead_letter,
+            stop=stop,
+            timeout=timeout,
+            protocol="share",
+            context="thread" if self._host.blocks else "attempt",
+            **{"give_up_on": (), **more},
+        )
 
     @call
     async def run(
@@ -115,6 +196,7 @@ class WorkerMethods(LetterMethods):
         into: type[T] | UnionType | None = None,
         offset: Where = "earliest",
         errors: type[Exception] | tuple[type[Exception], ...] = Exception,
+        give_up_on: ErrorTypes | None = None,
         tries: AtLeastOne | None = None,
         retry_for: Duration | None = None,
         pause: NonNegativeSpan = PAUSE_S,
@@ -127,28 +209,30 @@ class WorkerMethods(LetterMethods):
         timeout: NonNegativeSpan | None = None,
         time_limit: Duration | None = None,
         around_attempt: AttemptHook | None = None,
+        on_dead_letter: DeadLetterHook | None = None,
+        context: HandlerContext = "attempt",
         **more: Unpack[ConsumeArguments],
     ) -> None:
-        """Call a handler for each record of a consumer group or, with ``protocol="share"``, for each job of a queue,
-        until it is stopped.
+        """Call a handler for each record of a consumer group, in the order of each key, until it is stopped.
+        For background jobs, use `run_jobs`.
 
         ::
 
-            client.run(bill, "orders", group="billing", concurrency=32, into=Order, retry_for=timedelta(hours=6))
+            client.run(bill, "orders", group="billing", concurrency=32, into=Order)
 
         A record is committed when its handler has returned. If the handler raises, the record is retried and then
-        dead-lettered, by the rules of `dead_letters`. SIGTERM, Ctrl-C, cancelling and `close` stop the worker, and wait
-        for the running handlers.
+        dead-lettered, by the rules of `dead_letters`. It stops as `run_jobs` does.
 
-        :param handler: takes a record. With `into`, it takes the decoded value, or the value and the record. The
-            blocking client calls it in threads, and the other two await it. All wait for a future that it returns.
+        :param handler: as for `run_jobs`. The worker waits for a future that it returns.
         :param concurrency: the maximum number of handlers that run at the same time.
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
             "auto" is "key" in a consumer group, and None in a queue.
         :param topic_order: with "strict", a topic's records start only while the topics before it have none.
         :param into: the class of the values, as for `decode`.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
-        :param tries: the number of attempts, whatever the error.
+        :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding. By default
+            ValueError, TypeError, LookupError, ArithmeticError and AttributeError, unless `tries` is set.
+        :param tries: the number of attempts.
         :param retry_for: retry until this time has passed since the record's first failure, or `tries` is reached.
         :param pause: seconds before the second attempt; doubled before each further one.
         :param max_pause: the longest pause; by default 30 s, or five minutes with `retry_for`. With either argument,
@@ -156,22 +240,24 @@ class WorkerMethods(LetterMethods):
         :param dead_letter_topic: by default the record's topic plus "-dead".
         :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
         :param prefetch: the maximum number of a queue's jobs that are fetched ahead. Each waits for up to a second.
-        :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
         :param stop_timeout: the maximum seconds that a stop waits for running handlers.
-        :param timeout: stop after this many seconds without a record; None: never.
-        :param time_limit: the seconds after which an attempt fails with TimeoutError. A task is cancelled; a thread
-            runs on, and is replaced.
-        :param around_attempt: takes a record, and returns the context manager in which its attempt runs.
-        :param more: as for `consume`: protocol, assignors, instance, reset …
+        :param time_limit: as for `run_jobs`, like `stop`, `timeout`, `around_attempt` and `on_dead_letter`.
+        :param context: each "attempt" gets a copy of the caller's context variables, or each "thread" its own.
+        :param more: as for `consume`: protocol, assignors, instance, reset … With ``protocol="share"``, it is a queue.
         """
-        _check_names(more)
+        _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
-        rules = RetryRules(error_types(errors), tries, checked(pause), checked(retry_for), checked(max_pause))
-        if retry_for is not None and not pause:
-            raise invalid_argument("pause", 0, "more than 0 with retry_for, or the pauses would never grow")
+        rules = RetryRules(
+            check_error_types("errors", errors), tries, *checked((pause, retry_for, max_pause, give_up_on))
+        )
         options = SourceOptions(concurrency, order, buffer, checked(stop_timeout), checked(timeout), prefetch=prefetch)
         options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
-        decoding = Handler(handler, into, partial(checked(SchemaMethods).decode, self), host, around_attempt)
-        attempts = PoolOptions(rules, letter_route(dead_letter_topic, topic), checked(time_limit))
-        pool = HandlerPool(host, decoding, attempts, self._publish_letter, host.tracer(group))
+        decode = partial(checked(SchemaMethods).decode, self)
+        decoding = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
+        attempts = PoolOptions(rules, letter_route(dead_letter_topic, topic), checked(time_limit), context == "thread")
+        pool = self._new_pool(host, decoding, attempts, self._publish_letter, host.tracer(group))
         await pool.run(topic, given, source_options(given, options, stop))
+
+
+_checked_run: Any = checked_call(WorkerMethods.run)
+"""`run` with the checks of its arguments, as a coroutine for all three clients."""

@@ -6,6 +6,7 @@ import threading
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
+from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -14,10 +15,10 @@ from nebula.client.core.jobs.dead_letters import LetterRoute
 from nebula.client.core.jobs.job import FINISHED, RUNNING, TAKEN, FetchedJob, JobOutcome, NextAttempt, RetryReason
 from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide, is_transient
 from nebula.client.core.jobs.source import JobSource, SourceOptions
-from nebula.client.core.records.building import Message
-from nebula.client.core.values import MAX_TIMEOUT_S
+from nebula.client.core.records.building import Message, is_decoding_error
+from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
-from nebula.client.workers.handler import Handler, WorkerFault, in_new_context, traceback_of
+from nebula.client.workers.handler import Handler, HandlerSlot, WorkerFault, in_new_context, traceback_of
 from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, InvalidArgument, TransactionMisuse
 
 if TYPE_CHECKING:
@@ -29,8 +30,15 @@ TIME_LIMIT_CHECK_S = 1.0
 """The longest time between two checks of the handlers' time limits."""
 STALLED_S = 2.0
 """Seconds without an acknowledgement of a published record after which the cluster counts as unavailable."""
+MAX_OVERDUE_THREADS, MAX_OVERDUE_PER_HANDLER = 32, 4
+"""A worker stops when so many threads run beyond their time limit, in all and for each of its handlers. Each may hold a
+connection, and only the end of the process ends a thread that hangs."""
 MAX_FINISHED_LATE = 1000
 """The records that a worker remembers as finished by a thread after its time limit."""
+TOO_MANY_OVERDUE = (
+    "the worker has stopped, because {count} of its threads are still running after time_limit={seconds:g}. A thread "
+    "cannot be cancelled: restart the process, and give the handler's calls timeouts of their own"
+)
 
 
 class HandlerReplaced(Exception):
@@ -46,12 +54,22 @@ class TimedAttempt(NamedTuple):
     """The thread that the call blocks; None if it is awaited."""
 
 
+class OverdueJob(NamedTuple):
+    """The job of a handler that has exceeded its time limit."""
+
+    job: FetchedJob[Any]
+    error: Exception
+    hook_context: Context | None
+
+
 class PoolOptions(NamedTuple):
     """The arguments of a worker that concern its attempts."""
 
     rules: RetryRules
     route: LetterRoute
     time_limit: float | None
+    keeps_context: bool
+    """Whether each thread begins with an empty context and keeps it. Otherwise each attempt copies the caller's."""
 
 
 class HandlerPool:
@@ -71,9 +89,13 @@ class HandlerPool:
     ) -> None:
         """`publish` sends a dead letter, and takes the topic of its record too."""
         if host.core.producer.transactions is not None:
-            raise TransactionMisuse("a worker uses no transactions: call run on a client without transactional_id")
+            raise TransactionMisuse("a worker uses no transactions: run it on a client without transactional_id")
         if host.core.settings.acks == 0 and options.rules.errors:
-            raise InvalidArgument("with acks=0, a refused dead letter would be lost: call run on a client without it")
+            raise InvalidArgument("with acks=0, a refused dead letter would be lost: give the worker another client")
+        if options.rules.retry_for is not None and not options.rules.pause:
+            raise invalid_argument("pause", 0, "more than 0 with retry_for, or the pauses would never grow")
+        if options.keeps_context and not host.blocks:
+            raise invalid_argument("context", "thread", "omitted, because this client's handlers share one thread")
         self._host = host
         self._environment = host.core.cluster.environment
         self._handler = handler
@@ -81,9 +103,9 @@ class HandlerPool:
         self._publish = publish
         self._tracer = tracer
         self._cancels: dict[object, Callable[[], object]] = {}
-        """For each thread or task, by a token of its own, the function that cancels it."""
-        self._timed: dict[tuple[object, FetchedJob[Any]], TimedAttempt] = {}
-        """With a time limit: each running handler, by its token and job. The caller that removes one settles it."""
+        """For each thread or task, the function that cancels it."""
+        self._timed: dict[tuple[HandlerSlot, FetchedJob[Any]], TimedAttempt] = {}
+        """With a time limit: each running handler, by its slot and job. The caller that removes one settles it."""
         self._finished_late = OrderedDict[tuple[Any, ...], bool]()
         """The topic, partition, offset and timestamp of each record that a thread has finished after its time limit."""
 
@@ -96,11 +118,7 @@ class HandlerPool:
             lambda deadline: host.core.job_source(topics, deadline, given, options), None, lambda made: made.stop()
         )
         try:
-            for _ in range(options.concurrency):
-                self._add_handler()
-            if self._options.time_limit is not None:
-                self._cancels[self] = host.start(self._enforce_time_limit(self._options.time_limit))
-            await self._ended()
+            await self._serve(options.concurrency)
         except GeneratorExit:  # its event loop is gone, so nothing can be awaited
             source.stop()
             raise
@@ -114,34 +132,43 @@ class HandlerPool:
         if source.error is not None:
             raise source.error
 
+    async def _serve(self, concurrency: int) -> None:
+        """Start the handlers, and wait until the source is over."""
+        for _ in range(concurrency):
+            self._add_handler()
+        if (time_limit := self._options.time_limit) is not None:
+            self._cancels[self] = self._host.start(self._enforce_time_limit(time_limit, concurrency))
+        await self._ended()
+
     async def _ended(self) -> None:
         with suppress(ClientClosed):
             await self._host.run(lambda _deadline: self._source.ended(), MAX_TIMEOUT_S)
 
-    def _add_handler(self, overdue: tuple[FetchedJob[Any], Exception] | None = None) -> None:
-        token = object()
-        self._cancels[token] = self._host.start(self._work(token, overdue))
+    def _add_handler(self, overdue: OverdueJob | None = None) -> None:
+        slot = HandlerSlot()
+        context = Context() if self._options.keeps_context else copy_context()
+        self._cancels[slot] = context.run(self._host.start, self._work(slot, overdue))
 
     # The way of a job.
 
-    async def _work(self, token: object, overdue: tuple[FetchedJob[Any], Exception] | None) -> None:
-        """Handle one job after the other.
-        `overdue` is the job of the thread or task that this one replaces, with its error."""
-        source, count = self._source, 0
+    async def _work(self, slot: HandlerSlot, overdue: OverdueJob | None) -> None:
+        """Handle one job after the other. `overdue` is from the thread or task that this one replaces."""
+        source, keeps_context, count = self._source, self._options.keeps_context, 0
         attempt = self._attempt if self._tracer is None else partial(self._traced_attempt, self._tracer)
         while not source.is_over:
-            job = (source.take() or await self._wait_for_job()) if overdue is None else overdue[0]
+            job = (source.take() or await self._wait_for_job()) if overdue is None else overdue.job
             if job is None:
                 return
             try:
                 if overdue is not None:
-                    timeout, overdue = overdue[1], None
-                    await self._fail(job, timeout)
+                    await self._fail(*overdue)
+                    overdue = None
                 elif source.start(job, self._host.now()):
-                    await in_new_context(attempt(token, job))
+                    await (attempt(slot, job) if keeps_context else in_new_context(attempt(slot, job)))
                 else:
                     source.settle(job, JobOutcome.RETURNED)
             except HandlerReplaced:
+                slot.has_ended = True
                 return
             except BaseException as error:
                 if job.state in (TAKEN, RUNNING):
@@ -164,11 +191,11 @@ class HandlerPool:
                 return job
         return None
 
-    async def _traced_attempt(self, tracer: ClientTracer, token: object, job: FetchedJob[Any]) -> None:
+    async def _traced_attempt(self, tracer: ClientTracer, slot: HandlerSlot, job: FetchedJob[Any]) -> None:
         with tracer.processing(job.message):
-            await self._attempt(token, job)
+            await self._attempt(slot, job)
 
-    async def _attempt(self, token: object, job: FetchedJob[Any]) -> None:
+    async def _attempt(self, slot: HandlerSlot, job: FetchedJob[Any]) -> None:
         """Call the handler once, and settle the job. An error that this raises stops the worker."""
         source, time_limit = self._source, self._options.time_limit
         if job.message.topic not in self._topics and self._options.route.is_own_letter(job.message, source.group):
@@ -176,15 +203,15 @@ class HandlerPool:
             return
         try:
             if time_limit is None:
-                await self._handler.call(job.message)
+                await self._handler.call(job.message, slot)
             elif not self._finished_late.pop(job.message[:4], False):
-                await self._call_with_limit(token, job, time_limit)
+                await self._call_with_limit(slot, job, time_limit)
         except HandlerReplaced:
             raise
         except Exception as error:
             if self._tracer is not None:
                 self._tracer.handler_failed(error)
-            await self._fail(job, error)
+            await self._fail(job, error, slot.hook_context)
         except BaseException as error:
             if not (isinstance(error, WorkerFault) or source.is_stopping or self._host.is_task_cancelled()):
                 self._abort(job, JobOutcome.RELEASED, error)  # it is the job's own failure, such as a call of sys.exit
@@ -192,26 +219,37 @@ class HandlerPool:
         else:
             source.settle(job, FINISHED)
 
-    async def _fail(self, job: FetchedJob[Any], error: Exception) -> None:
-        """End a failed attempt as `decide` says."""
-        source, route = self._source, self._options.route
-        failed = FailedAttempt(
-            error, is_transient(error), self._host.now(), self._environment.random(), source.delivery_limit
-        )
-        decision = decide(self._options.rules, job.history, failed)
+    async def _fail(self, job: FetchedJob[Any], error: Exception, hook_context: Context | None) -> None:
+        """End a failed attempt as `decide` says, and log it with the context variables of its hook."""
+        host, source, route, record = self._host, self._source, self._options.route, job.message
+        causes = host.is_own_outage(error), is_decoding_error(error, record)
+        failed = FailedAttempt(error, *causes, host.now(), self._environment.random(), source.delivery_limit)
+        decision, in_context = decide(self._options.rules, job.history, failed), (hook_context or copy_context()).run
         if decision is NoRetry.RAISE or source.is_over:
             self._abort(job, JobOutcome.RELEASED, error)
             raise error
-        if self._finished_late.pop(job.message[:4], False):
+        if self._finished_late.pop(record[:4], False):
             source.settle(job, FINISHED)
         elif isinstance(decision, NextAttempt):
             if decision.reason is not RetryReason.POSTPONED:
-                self._environment.warn(route.notice(job.message, error, decision.pause))
+                in_context(self._environment.warn, route.notice(record, error, decision.pause))
             source.settle(job, decision)
         else:
-            self._host.log_failure(route.notice(job.message, error, None), error)
-            is_stored = await self._published(route.letter(job.message, error, source.group), job.message.topic)
-            source.settle(job, FINISHED if is_stored else JobOutcome.RETURNED)
+            in_context(host.log_failure, route.notice(record, error, None), error)
+            await self._set_aside(job, error)
+
+    async def _set_aside(self, job: FetchedJob[Any], error: Exception) -> None:
+        """Make a job a dead letter. It is finished only after `on_dead_letter`, so a crash does not skip that."""
+        source, record = self._source, job.message
+        if not await self._published(self._options.route.letter(record, error, source.group), record.topic):
+            source.settle(job, JobOutcome.RETURNED)
+            return
+        try:
+            await self._handler.report_dead_letter(record, error)
+        except Exception as failed:
+            where = f"{record.topic}-{record.partition}, offset {record.offset}"
+            self._host.log_failure(f"on_dead_letter has failed for {where}; the dead letter is stored", failed)
+        source.settle(job, FINISHED)
 
     def _abort(self, job: FetchedJob[Any], outcome: JobOutcome, error: BaseException | None) -> None:
         """Stop the worker with an error, and then settle the job, so that no later job of its key starts."""
@@ -240,9 +278,10 @@ class HandlerPool:
 
     # Time limits.
 
-    async def _enforce_time_limit(self, seconds: float) -> None:
+    async def _enforce_time_limit(self, seconds: float, concurrency: int) -> None:
         """Replace each thread or task whose handler has run for too long."""
-        host = self._host
+        host, limit = self._host, max(MAX_OVERDUE_THREADS, MAX_OVERDUE_PER_HANDLER * concurrency)
+        overdue: list[HandlerSlot] = []
 
         async def is_stalled(_deadline: float) -> bool:
             return host.core.producer.is_stalled(min(seconds / 2, STALLED_S))
@@ -256,24 +295,27 @@ class HandlerPool:
                 in_outage = await host.run(is_stalled, MAX_TIMEOUT_S)
             except ClientClosed:
                 return
-            for (token, job), attempt in late.items():
+            for (slot, job), attempt in late.items():
                 error = DeliveryUnknown(f"{text} while publishing was stalled") if in_outage else TimeoutError(text)
                 error.__traceback__ = traceback_of(attempt.call, attempt.thread)
-                if self._timed.get((token, job)) is attempt and self._timed.pop((token, job), None) is not None:
-                    self._cancels.pop(token, int)()
-                    self._add_handler((job, error))
+                if self._timed.get((slot, job)) is attempt and self._timed.pop((slot, job), None) is not None:
+                    self._cancels.pop(slot, int)()
+                    overdue = [each for each in (*overdue, slot) if host.blocks and not each.has_ended]
+                    if len(overdue) >= limit:
+                        self._source.stop(TimeoutError(TOO_MANY_OVERDUE.format(count=len(overdue), seconds=seconds)))
+                    self._add_handler(OverdueJob(job, error, slot.hook_context))
 
-    async def _call_with_limit(self, token: object, job: FetchedJob[Any], seconds: float) -> None:
+    async def _call_with_limit(self, slot: HandlerSlot, job: FetchedJob[Any], seconds: float) -> None:
         """:raises HandlerReplaced: the time limit has expired."""
-        host, call, has_returned = self._host, self._handler.call(job.message), False
-        self._timed[token, job] = TimedAttempt(
+        host, call, has_returned = self._host, self._handler.call(job.message, slot), False
+        self._timed[slot, job] = TimedAttempt(
             host.now() + seconds, call, threading.get_ident() if host.blocks else None
         )
         try:
             await call
             has_returned = True
         finally:
-            if not self._timed.pop((token, job), None):
+            if not self._timed.pop((slot, job), None):
                 if has_returned and host.blocks:
                     self._note_finished_late(job.message, seconds)
                 raise HandlerReplaced

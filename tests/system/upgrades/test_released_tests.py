@@ -31,6 +31,7 @@ FAILING = {
     (EIGHTH, "test_twisted_services.TransactionAtShutdownTests.test_a_close_ends_the_wait"): (
         "the test replaces the reactor's timers by calls of the client, which a close now fails"
     ),
+    (EIGHTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (EIGHTH, "test_backlog.BacklogTests"): INTERNAL_JOBS,
     (EIGHTH, "test_job_acknowledgements.ConfirmationTests"): INTERNAL_JOBS,
     (EIGHTH, "test_job_acknowledgements.LockTests"): INTERNAL_JOBS,

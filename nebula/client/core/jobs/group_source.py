@@ -86,7 +86,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         """Give a record the attempts and the pause that the partition's previous worker has committed."""
         pause = (retry.due_ms - self._cluster.environment.wall_ms()) / 1000
         if retry.attempts > 0:
-            job.history = AttemptHistory(retry.attempts, self._loop.now + pause - retry.elapsed_ms / 1000)
+            job.set_history(AttemptHistory(retry.attempts, self._loop.now + pause - retry.elapsed_ms / 1000))
         self._resume_after(job, max(0.0, pause))
 
     def _reschedule(self, job: GroupJob, attempt: NextAttempt) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 from enum import Enum, auto
 from typing import Generic, NamedTuple, TypeVar
 
-from nebula.client.core.records.building import Message
+from nebula.client.core.records.building import Message, with_attempt
 
 PartitionT = TypeVar("PartitionT")
 
@@ -110,6 +110,10 @@ class FetchedJob(Generic[PartitionT]):
     def has_started(self) -> bool:
         """Whether a job that is not settled may have had an effect."""
         return self.state not in (WAITING, TAKEN)
+
+    def set_history(self, history: AttemptHistory) -> None:
+        """Record the earlier attempts, and show their number to the handler."""
+        self.history, self.message = history, with_attempt(self.message, history.attempts + 1)
 
     def move(self, state: JobState) -> None:
         """Change the state. The steps that each successful job takes are written out in `Backlog` and the sources."""

@@ -33,7 +33,7 @@ MAX_RELEASED = 200
 
 
 class Retry(Exception):
-    """Raise this in a handler of `run`, or in a `dead_letters` block, to have the record tried again after `delay`
+    """Raise this in a worker's handler, or in a `dead_letters` block, to have the record tried again after `delay`
     seconds.
 
     It counts as a failed attempt, even if `errors` names only other exceptions. So after the last attempt, the record
@@ -51,6 +51,13 @@ class Retry(Exception):
         self.delay, self.count = float(seconds), check_flag("count", count)
 
 
+class GiveUp(Exception):
+    """Raise this in a worker's handler, or in a `dead_letters` block, if no further attempt can succeed.
+
+    The record becomes a dead letter at once, with this exception's text, even if `errors` names only other exceptions.
+    """
+
+
 class RetryRules(NamedTuple):
     """A program's arguments about retries."""
 
@@ -62,6 +69,9 @@ class RetryRules(NamedTuple):
     retry_for: float | None = None
     """Seconds after a record's first failure at which it gets its last attempt."""
     max_pause: float | None = None
+    give_up_on: tuple[type[Exception], ...] | None = None
+    """The errors that get no second attempt, besides those of decoding. None: `DETERMINISTIC_ERRORS`, unless `tries`
+    is set."""
 
 
 class FailedAttempt(NamedTuple):
@@ -70,6 +80,8 @@ class FailedAttempt(NamedTuple):
     error: Exception
     is_outage: bool = False
     """Whether the worker's own cluster was unavailable, which says nothing about the job."""
+    is_undecodable: bool = False
+    """Whether the error has come from decoding the job's own record."""
     now: float = 0.0
     random: float = 0.0
     """A number in [0, 1), for the jitter."""
@@ -87,31 +99,48 @@ class NoRetry(Enum):
 
 def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) -> NextAttempt | NoRetry:
     """Decide what follows a failed attempt. `history` has the attempts before it."""
-    error, since = failed.error, history.failing_since
+    error, since = intended_error(failed.error), history.failing_since
     elapsed = 0.0 if since is None else failed.now - since
     if failed.is_outage:
         history = history._replace(outages=history.outages + 1)
         pause = _doubled(rules.pause, history.outages, MAX_PAUSE_S)
         return NextAttempt(RetryReason.OUTAGE, pause, history, elapsed + pause, error_text(error))
-    if not (isinstance(error, rules.errors) or (isinstance(error, Retry) and rules.errors)):
+    is_handled = isinstance(error, rules.errors) or (isinstance(error, Retry | GiveUp) and bool(rules.errors))
+    if not (is_handled or is_transient(error)):
         return NoRetry.RAISE
     if isinstance(error, Retry) and not error.count:
         history = history._replace(failing_since=None if since is None else since + error.delay)
         return NextAttempt(RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error))
     history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
     time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
-    if time_left <= 0 or history.attempts >= _max_attempts(rules, failed):
-        return NoRetry.DEAD_LETTER
+    if time_left <= 0 or history.attempts >= _max_attempts(rules, failed) or _is_final(rules, error, failed):
+        return NoRetry.DEAD_LETTER if is_handled else NoRetry.RAISE
     pause = error.delay if isinstance(error, Retry) else min(time_left, _pause(rules, history.attempts, failed.random))
     return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
 
 
+def intended_error(error: Exception) -> Exception:
+    """The `GiveUp`, or else the longest `Retry`, if a task group has raised nothing else. Otherwise the error."""
+    if not isinstance(error, ExceptionGroup):
+        return error
+    inner = [intended_error(each) for each in error.exceptions]
+    if not all(isinstance(each, Retry | GiveUp) for each in inner):
+        return error
+    return max(inner, key=lambda each: each.delay if isinstance(each, Retry) else math.inf)
+
+
+def _is_final(rules: RetryRules, error: Exception, failed: FailedAttempt) -> bool:
+    """Whether an error gets no further attempt, however many are left."""
+    if isinstance(error, Retry | GiveUp):
+        return isinstance(error, GiveUp)
+    if rules.give_up_on is not None:
+        return failed.is_undecodable or isinstance(error, rules.give_up_on)
+    # Errors of I/O can be ValueErrors too, as those of ssl for a certificate and of requests for an error page are.
+    return rules.tries is None and isinstance(error, DETERMINISTIC_ERRORS) and not isinstance(error, OSError)
+
+
 def _max_attempts(rules: RetryRules, failed: FailedAttempt) -> float:
-    if rules.tries is not None:
-        return rules.tries
-    if isinstance(failed.error, DETERMINISTIC_ERRORS):
-        return 1
-    return min(TRIES, failed.delivery_limit or TRIES) if rules.retry_for is None else math.inf
+    return rules.tries or (min(TRIES, failed.delivery_limit or TRIES) if rules.retry_for is None else math.inf)
 
 
 def _pause(rules: RetryRules, attempts: int, random: float) -> float:

@@ -147,7 +147,7 @@ class BufferedSource(Generic[PartitionT]):
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome | NextAttempt) -> None:
         if isinstance(outcome, NextAttempt):
             job.move(JobState.RESCHEDULING)
-            job.history = outcome.history
+            job.set_history(outcome.history)
             self._in_core(self._reschedule, job, outcome)
         else:
             self.backlog.settle(job, outcome)

@@ -341,7 +341,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
     async def _handle_error(self, failed: ClientError) -> None:
         self._confirmed = None
         if failed.kafka_code == GROUP_ID_NOT_FOUND and not self.membership.joined:
-            failed = self._refusal_to_join(failed, await self._has_other_type(failed))
+            failed = await self._refusal_to_join(failed, await self._has_other_type(failed))
         if isinstance(failed, InstanceInUse) and self._may_be_over():
             await self._loop.sleep(self._cluster.settings.retry_max)
         else:
@@ -359,13 +359,13 @@ class CoordinatedGroupConsumer(GroupConsumer):
                     return row["group_type"].lower() not in ("classic", "consumer")
         return OTHER_KIND in refusal.text
 
-    def _refusal_to_join(self, failed: ClientError, has_other_type: bool) -> ClientError:
+    async def _refusal_to_join(self, failed: ClientError, has_other_type: bool) -> ClientError:
         """The error to handle if the group has refused this member's protocol. A worker fails, and a loop retries."""
         text, remedy = f"cannot join {failed.text.rstrip('.')}", ""
         if has_other_type:
             remedy = (
-                ". Use another name for the group. Or delete it, which deletes its offsets: "
-                f"nebula group delete {quote(self.coordinator.group)}"
+                f". {await self._advice_for_other_type()}. Or delete the group, which deletes its offsets, so that all "
+                f"records are handled again: nebula group delete {quote(self.coordinator.group)}"
             )
             if not self.waits_for_group_kind:
                 return InvalidGroup(text + remedy)
@@ -373,6 +373,9 @@ class CoordinatedGroupConsumer(GroupConsumer):
             self._has_warned_of_kind = True
             self._cluster.environment.warn(f"{text}; retrying{remedy}")
         return failed
+
+    async def _advice_for_other_type(self) -> str:
+        return "Use another name for the group"
 
     def add_topic(self, topic: str) -> None:
         """Subscribe to one more topic, and ask for the assignment at once."""

@@ -188,7 +188,8 @@ class Producer:
         before = self._loop.now - seconds
         batches = (batch for queue in self._busy for batch in (*queue.sent, *queue.again, *queue.waiting))
         is_late = any(each.targets and (each.error is not None or each.created <= before) for each in batches)
-        return is_late or any(each and topic in self._cluster.not_found for topic, each in self._unrouted.items())
+        errors = (self._cluster.not_found.get(topic) for topic, each in self._unrouted.items() if each)
+        return is_late or any(error is not None and not isinstance(error, NoSuchTopic) for error in errors)
 
     def room(self, size: int = 1) -> Promise[None]:
         """Resolves when the buffer has space for `size` bytes.
@@ -346,7 +347,8 @@ class Producer:
 
     def give_up(self, promise: Publication | Publications, seconds: float) -> None:
         """Handle the caller's timeout. Unsent records are withdrawn, and so certainly not stored; the others may be."""
-        error = self._cluster.not_found.get(promise.topic) or self._retry_error_of(promise) or self._sender.last_error
+        missing = self._cluster.not_found.get(promise.topic)
+        error = missing or self._retry_error_of(promise) or self._sender.last_error
         unsent = self.withdraw(promise.topic, promise)
         left = sorted(set(range(promise.count)) - set(unsent))
         if isinstance(promise, Publications):
@@ -358,9 +360,9 @@ class Producer:
                     f"{format_count(len(indices), 'record')} for {promise.topic} waited {seconds:g} s, the "
                     "call's timeout"
                 )
-                promise.failed(
-                    index, kind(text + (f"; last error: {error_without_remedy(error)}" if error is not None else ""))
-                )
+                late = kind(text + (f"; last error: {error_without_remedy(error)}" if error is not None else ""))
+                late.__cause__ = error if isinstance(error, NoSuchTopic) and error is missing else None
+                promise.failed(index, late)
 
     def _retry_error_of(self, promise: Publication | Publications) -> ClientError | None:
         """The error of the last attempt in a partition queue that has records of `promise`."""

@@ -14,7 +14,7 @@ from uuid import UUID
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.serialization.instances import instance_of, parsed_json
 from nebula.client.serialization.models import has_fields, json_bytes
-from nebula.errors.client import InvalidRecord
+from nebula.errors.client import InvalidRecord, UndecodableRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
 from nebula.records.record import HeaderPair, add_records, build_batch, compress_batch, read_records
@@ -158,6 +158,13 @@ class Message(NamedTuple):
         """
         return (self.deliveries or 1) > 1 or getattr(self, "_inherited", False)
 
+    @property
+    def attempt(self) -> int:
+        """The number of this attempt of a worker's handler, from 1. Only the record's own failures count, and not
+        postponements, outages or deployments.
+        """
+        return getattr(self, "_attempt", None) or counted_deliveries(self)
+
     def text(self) -> str | None:
         """The value as text; None if it is null. :raises UnicodeDecodeError: it is not UTF-8."""
         return None if self.value is None else self.value.decode()
@@ -177,11 +184,29 @@ class Message(NamedTuple):
             plain = None if self.value is None else parsed_json(self.value, into)
         except ValueError as bad:
             reason = "it may refer to a schema; use client.decode(record)" if (self.value or b"")[:1] == b"\0" else bad
-            raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: not JSON: {reason}") from None
+            raise _invalid_value(self, f"not JSON: {reason}") from None
         try:
             return plain if into is None else instance_of(into, plain)
         except ValueError as bad:
-            raise ValueError(f"{self.topic}-{self.partition}, offset {self.offset}: {bad}") from bad
+            raise _invalid_value(self, str(bad)) from bad
+
+
+def _invalid_value(record: Message, reason: str) -> ValueError:
+    """The error of `Message.json`. It has always been a plain ValueError, so an attribute names its record."""
+    error = ValueError(f"{record.topic}-{record.partition}, offset {record.offset}: {reason}")
+    vars(error)["_record"] = record[:3]
+    return error
+
+
+def is_decoding_error(error: Exception, record: Message) -> bool:
+    """Whether an error says that a record's value cannot be decoded, as opposed to a response that its handler got."""
+    if isinstance(error, UnicodeDecodeError):
+        return error.object == record.value
+    return isinstance(error, UndecodableRecord) or vars(error).get("_record") == record[:3]
+
+
+class RetriedMessage(Message):
+    """A record of a consumer group that has failed before. It is the same tuple, and knows its `attempt`."""
 
 
 class SharedMessage(Message):
@@ -199,6 +224,13 @@ def delivered(record: Message, counted: int, uncounted: int = 0, inherited: bool
     found = tuple.__new__(SharedMessage, record)
     if counted != 1 or uncounted or inherited:  # a first delivery needs no dictionary of attributes
         found._deliveries, found._uncounted, found._inherited = counted + uncounted, uncounted, inherited
+    return found
+
+
+def with_attempt(record: Message, attempt: int) -> Message:
+    """A copy of the record with this `attempt`."""
+    found = tuple.__new__(SharedMessage if isinstance(record, SharedMessage) else RetriedMessage, record)
+    vars(found).update(getattr(record, "__dict__", {}), _attempt=attempt)
     return found
 
 

@@ -9,8 +9,10 @@ gets the record.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from shlex import quote
 from typing import Any
 
 from nebula.client.core.administration.groups import GroupCalls
@@ -20,7 +22,7 @@ from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer
 from nebula.client.core.consuming.positions import ReadPosition
 from nebula.client.core.consuming.starts import Start
 from nebula.client.core.loop import Promise
-from nebula.client.core.membership.commits import Coordinator
+from nebula.client.core.membership.commits import Coordinator, fetch_committed
 from nebula.client.core.membership.coordinated_group import CoordinatedGroupConsumer, CoordinatedMembership
 from nebula.client.core.membership.group import REST_S
 from nebula.client.core.records.building import Message
@@ -60,6 +62,23 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
 
     async def _has_other_type(self, refusal: ClientError) -> bool:
         return True  # no group in use is converted to a share group
+
+    async def _advice_for_other_type(self) -> str:
+        """How a queue can continue where the consumer group of its name has stopped."""
+        offsets = defaultdict[str, list[str]](list)
+        with suppress(ClientError):
+            deadline = self._loop.now + self._cluster.settings.request_timeout
+            for tp, commit in sorted((await fetch_committed(self.coordinator, None, deadline, stable=False)).items()):
+                if tp.topic in self.membership.topics:
+                    offsets[tp.topic].append(f"{tp.partition}:{commit.offset}")
+        if not offsets:
+            return "Use another name for the queue, which then starts at the beginning of its topics"
+        name = f"{self.coordinator.group}-jobs"
+        resets = (
+            f"nebula group reset {quote(name)} -t {topic} --to {','.join(each)} --queue --yes"
+            for topic, each in offsets.items()
+        )
+        return f"To keep its position, stop its members, use the group {name!r}, and first run `{' && '.join(resets)}`"
 
     async def _live(self) -> None:
         if self.membership.from_start and self.logs_backlog:

@@ -159,6 +159,9 @@ class JobFetcher(ShareFetcher):
             session.assigned = by_leader.get(session.leader, [])
 
     def _send_urgent(self, session: JobSession) -> None:
+        if session.epoch and session.connection is not None and session.connection.closed is not None:
+            session.reset()  # before a new connection makes its locks seem valid
+            self._lose_session(session.leader)
         if not self._note_late(session):
             self.fetch(session, 0, 0.0, WITH_OTHERS)  # the first request of a session cannot acknowledge
             return

@@ -190,7 +190,7 @@ class RetryTopic:
         counted = state.attempts + counted_deliveries(record)
         job.message = delivered(original, counted, state.deliveries + (record.deliveries or 1) - counted, True)
         failing_since = self._loop.now - state.elapsed_ms / 1000 - self._late_s(job, state)
-        job.history = AttemptHistory(counted - 1, failing_since if state.attempts else None)
+        job.set_history(AttemptHistory(counted - 1, failing_since if state.attempts else None))
         return state
 
     def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
@@ -206,7 +206,7 @@ class RetryTopic:
     def now_ms(self, job: QueueJob) -> int:
         """The time, which is no earlier than the broker's when it delivered a retry."""
         now_ms = self._cluster.environment.wall_ms() + self._clock_ahead_ms()
-        return now_ms if job.message is job.record else max(now_ms, job.record.timestamp)
+        return max(now_ms, job.record.timestamp) if job.message.topic != job.record.topic else now_ms
 
     def _late_s(self, job: QueueJob, state: RetryState) -> float:
         return max(0, self.now_ms(job) - state.due_ms) / 1000

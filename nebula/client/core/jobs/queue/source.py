@@ -137,9 +137,9 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         if self.options.ranks is not None:
             for job in jobs:
                 job.number = self.options.ranks.get(position.tp.topic, 0) * RANK_STEP
-        if position.redelivered and self.delivery_limit:
+        if position.redelivered:  # a broker without delays counts returned jobs too, so its count says nothing
             for job in jobs:
-                job.history = AttemptHistory(counted_deliveries(job.record) - 1)
+                job.set_history(AttemptHistory(counted_deliveries(job.record) - 1 if self.delivery_limit else 0))
         if position.tp.topic == self._retry_topic.name and self.options.rules is not None:
             jobs = [job for job in jobs if self._restore(job)]
         self.backlog.add(jobs)
@@ -219,6 +219,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
                 state = self._retry_topic.state_for(job, attempt)
                 self._store_retry(job, attempt, state, state.due_ms)
             case _:  # the fetcher renews its lock
+                self._free_handler_of(job)
                 self.backlog.pause(job)
                 self._resume_after(job, attempt.pause)
 
