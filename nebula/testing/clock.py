@@ -75,7 +75,7 @@ class AdjustableSystem(RealSystem):
                 led.tick(shares.now())
         for node in nodes:
             await until(node, "the nodes agree on the time", lambda: _has_the_time(node))
-        await _deliver_schedules(nodes, int(self.time() * 1000))
+        await deliver_schedules(nodes, int(self.time() * 1000))
         for node in nodes:
             node.coordinators._shards.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
             await node.upkeep.retention._round()
@@ -86,7 +86,7 @@ class AdjustableSystem(RealSystem):
             )
 
 
-async def _deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None:
+async def deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None:
     """Return when the schedules that are due at `due_ms` are refused, or their records can be read."""
 
     def is_done(scheduler: Scheduler) -> bool:

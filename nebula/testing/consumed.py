@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from nebula.client import NebulaClient
+from nebula.client import Lag, NebulaClient
 from nebula.errors import ClientError, InvalidGroup
 from nebula.records.retries import retry_topic
 from nebula.records.schedules import schedule_topic
@@ -69,6 +69,15 @@ def _retry_offsets(client: NebulaClient, topic: str) -> dict[int, tuple[int, int
     return client.offsets(topic) if schedule_topic(topic) in client.topics(internal=True) else {}
 
 
+def has_unconsumed(client: NebulaClient, topic: str, partition: int, offsets: range, row: Lag | None) -> bool:
+    """Whether a group has yet to consume a record at these offsets. `row` is its lag in the partition, if any."""
+    position = max(offsets.start, -1 if row is None else row.committed)
+    if position >= offsets.stop or (row is not None and row.lag == 0 and row.end >= offsets.stop):
+        return False
+    with client.consume(topic, partition, position, until=offsets.stop, reset="earliest") as records:
+        return next(records, None) is not None  # otherwise only markers and aborted records are left
+
+
 def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned: Offsets, every: bool) -> list[str]:
     """The group's state, and the first partition with records left or `every` one. Empty if there is none."""
     info = client.describe_group(group)
@@ -85,12 +94,9 @@ def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned:
                 return [state, f"{topic}-{partition}: its leader has not reported where the partition ends."]
             row = rows.get((topic, partition))
             committed = -1 if row is None else row.committed
-            position = max(start, committed, abandoned.get((topic, partition), -1))
-            if position >= end or (row is not None and row.lag == 0 and row.end >= end):
+            begin = max(start, abandoned.get((topic, partition), -1))
+            if not has_unconsumed(client, topic, partition, range(begin, end), row):
                 continue
-            with client.consume(topic, partition, position, until_end=True, reset="earliest") as records:
-                if next(records, None) is None:  # only markers and aborted records are left
-                    continue
             where = "nothing is committed" if committed < 0 else f"the group is at offset {committed}"
             lines.append(f"{topic}-{partition}: {where}, and the partition ends at {end}.")
             if not every:

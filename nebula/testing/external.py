@@ -3,14 +3,16 @@ Tests on Windows use one in WSL 2 or a container."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from types import TracebackType
 from typing import Any, Self
 
 from nebula.addresses import text_of
-from nebula.client import NebulaClient
+from nebula.client import Message, NebulaClient
 from nebula.ports import Ports
 from nebula.testing.consumed import wait_until_consumed
+from nebula.testing.due_jobs import run_due_jobs
 from nebula.testing.faults.kinds import OWN_CLIENT, RequestFault
 from nebula.testing.faults.named import NamedFaults
 from nebula.testing.faults.runs import delete_test_topic
@@ -56,6 +58,20 @@ class ExternalBroker(NamedFaults):
         """See `Broker.wait_until_consumed`."""
         with NebulaClient(self.bootstrap, client_id=OWN_CLIENT) as client:
             wait_until_consumed(client, group, topics, timeout)
+
+    def run_due_jobs(
+        self,
+        handler: Callable[..., object],
+        topic: str | Sequence[str],
+        *,
+        group: str,
+        raise_errors: bool = True,
+        timeout: float = 30.0,
+        **options: Any,
+    ) -> list[Message]:
+        """See `Broker.run_due_jobs`."""
+        clients = self.client(), self.client(client_id=OWN_CLIENT)
+        return run_due_jobs(*clients, handler, topic, raise_errors, timeout, options | {"group": group})
 
     def advance(self, _by: object = None, /, **_duration: float) -> None:
         """:raises NotImplementedError: always."""

@@ -12,7 +12,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 from twisted.python.failure import Failure
 
 from nebula.broker.process.reactor import close_reactor, new_reactor
-from nebula.testing.clock import total_seconds
+from nebula.testing.clock import deliver_schedules, total_seconds
 from nebula.testing.embedded import EmbeddedCluster
 from nebula.testing.faults.application import Application
 from nebula.testing.faults.injector import SHORT_FETCHES_S, FaultInjector
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from datetime import timedelta
 
-    from nebula.client import NebulaClient
+    from nebula.client import Message, NebulaClient
 
 MAX_ADVANCE_S = 3600.0
 """The timeout of `advance`, which may deliver millions of schedules. A step without progress fails much sooner."""
@@ -148,6 +148,34 @@ class Broker(NamedFaults):
             wait_until_consumed(
                 client, group, topics, timeout, stalls_s, injector.abandoned_offsets if injector else None
             )
+
+    def run_due_jobs(
+        self,
+        handler: Callable[..., object],
+        topic: str | Sequence[str],
+        *,
+        group: str,
+        raise_errors: bool = True,
+        timeout: float = 30.0,
+        **options: Any,
+    ) -> list[Message]:
+        """Run a queue's due jobs in this thread, one after the other, and return the record of each attempt.
+
+        That includes the jobs that the handler publishes. Scheduled jobs and retries wait until `advance` makes them
+        due. `options` are those of `run_jobs`; `concurrency` and `time_limit` have no effect.
+
+        :param raise_errors: raise a handler's exception, unless it is `Retry` or `GiveUp`. False: retry its job.
+        :raises AssertionError: jobs are due, but none has arrived for `timeout` seconds.
+        """
+        from nebula.testing.due_jobs import run_due_jobs
+
+        __tracebackhide__ = True
+        self._call(lambda: deliver_schedules(list(self.cluster.nodes.values()), int(self.cluster.system.time() * 1000)))
+        clients = self.client(), self.client(client_id=OWN_CLIENT)
+        try:
+            return run_due_jobs(*clients, handler, topic, raise_errors, timeout, options | {"group": group})
+        finally:
+            self._clients = [each for each in self._clients if each not in clients]
 
     def check_faults(self) -> None:
         """:raises AssertionError: a fault that was requested has not happened. It is then withdrawn."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import atexit
 import ctypes
 import gc
+import select
 import sys
 from types import MethodType
 from typing import Any
@@ -32,7 +33,7 @@ compaction was 2.1 ms. With this value it was 1.1 ms, and with half of it no les
 
 def new_reactor() -> Any:
     """The broker's reactor for this platform."""
-    if LINUX:
+    if LINUX and hasattr(select, "epoll"):  # gevent and eventlet remove it
         from nebula.broker.process.epoll import TurnReactor
 
         return TurnReactor()

@@ -1,0 +1,124 @@
+"""Runs a queue's due jobs in the thread of a test, with the same worker as in production."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from contextvars import Context
+from functools import partial
+from typing import Any
+
+from nebula.client import GiveUp, Lag, Message, NebulaClient, Retry
+from nebula.client.core.client import Consume
+from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
+from nebula.client.core.jobs.policy import intended_error
+from nebula.client.core.jobs.source import SourceOptions
+from nebula.client.workers.handler import HandlerSlot
+from nebula.client.workers.pool import HandlerPool
+from nebula.errors import InvalidGroup
+from nebula.records.retries import retry_topic
+from nebula.testing.consumed import MIN_POLL_S, NotConsumed, has_unconsumed
+from nebula.testing.faults.named import is_number
+
+MAX_HELD = 100_000
+"""The jobs that the pool may acquire. It holds the retries that became due too late, and they must not block others."""
+
+
+class InlinePool(HandlerPool):
+    """A worker whose only handler is its caller, and which ends when no job is due.
+
+    A retry is due only if it has arrived before the call. Otherwise the attempts that a test sees would depend on the
+    speed of its machine.
+    """
+
+    def __init__(
+        self, *arguments: Any, observer: NebulaClient, attempted: list[Message], raises: bool, timeout: float
+    ) -> None:
+        """`observer` reads the offsets, and `attempted` gets the record of each attempt."""
+        super().__init__(*arguments)
+        self._observer, self._attempted, self._raises, self._timeout = observer, attempted, raises, timeout
+        self._too_late: list[FetchedJob[Any]] = []
+
+    async def run(self, topics: Sequence[str], given: Consume, options: SourceOptions) -> None:
+        self._topics, self._group = frozenset(topics), given.group or ""
+        self._retry_topic = retry_topic(self._group)
+        exists = self._retry_topic in self._observer.topics()
+        self._due_retries = self._observer.offsets(self._retry_topic) if exists else {}
+        if self._has_due_jobs():
+            await super().run(topics, given, options._replace(concurrency=MAX_HELD, prefetch=0))
+
+    def _has_due_jobs(self) -> bool:
+        """Whether the group has yet to acknowledge a job of its topics, or a retry that was due at the start."""
+        client = self._observer
+        ranges = {topic: client.offsets(topic) for topic in self._topics.intersection(client.topics())}
+        rows: dict[tuple[str, int], Lag] = {}
+        with suppress(InvalidGroup):  # no worker has joined it yet
+            rows = {(row.topic, row.partition): row for row in client.group_lag(self._group)}
+        return any(
+            end < 0 or has_unconsumed(client, topic, partition, range(start, end), rows.get((topic, partition)))
+            for topic, offsets in (ranges | {self._retry_topic: self._due_retries}).items()
+            for partition, (start, end) in offsets.items()
+        )
+
+    async def _serve(self, concurrency: int) -> None:
+        try:
+            await self._work(HandlerSlot(), None)
+        finally:
+            self._source.stop()
+            for job in self._too_late:
+                self._source.settle(job, JobOutcome.RETURNED)
+        await self._ended()
+
+    async def _wait_for_job(self) -> FetchedJob[Any] | None:
+        source, deadline = self._source, time.monotonic() + self._timeout
+        source.flush()
+        while not source.is_stopping:
+            if (job := source.take()) is not None:
+                return job
+            time.sleep(MIN_POLL_S)
+            if not source.ready and not self._has_due_jobs():
+                return None
+            if time.monotonic() >= deadline and not source.ready:
+                raise NotConsumed(
+                    f"group {self._group} has due jobs, but none has arrived within {self._timeout:g} s. "
+                    "Another worker of the group may hold them"
+                )
+        return None
+
+    async def _attempt(self, slot: HandlerSlot, job: FetchedJob[Any]) -> None:
+        topic, partition, offset = job.record[:3]
+        if topic == self._retry_topic and offset >= self._due_retries.get(partition, (0, 0))[1]:
+            job.move(JobState.TAKEN)
+            self._too_late.append(job)
+        else:
+            self._attempted.append(job.message)
+            await super()._attempt(slot, job)
+
+    async def _fail(self, job: FetchedJob[Any], error: Exception, hook_context: Context | None) -> None:
+        if self._raises and not isinstance(intended_error(error), Retry | GiveUp):
+            self._abort(job, JobOutcome.RELEASED, error)
+            raise error
+        await super()._fail(job, error, hook_context)
+
+
+def run_due_jobs(
+    worker: NebulaClient,
+    observer: NebulaClient,
+    handler: Any,
+    topic: str | Sequence[str],
+    raise_errors: bool,
+    timeout: float,
+    options: dict[str, Any],
+) -> list[Message]:
+    """See `Broker.run_due_jobs`. This closes both clients."""
+    __tracebackhide__ = True
+    attempted: list[Message] = []
+    with worker, observer:
+        if not is_number(timeout) or not timeout > 0:
+            raise ValueError(f"run_due_jobs: timeout must be a positive number of seconds, not {timeout!r}")
+        worker._new_pool = partial(
+            InlinePool, observer=observer, attempted=attempted, raises=raise_errors, timeout=timeout
+        )
+        worker.run_jobs(handler, topic, **options)
+    return attempted
