@@ -14,7 +14,15 @@ ROOT = Path(__file__).resolve().parents[1]
 
 def files() -> Iterator[tuple[Path, str]]:
     """Yield the path and the text of each generated file."""
-    from generators import commands_page, console_api_page, errors_page, message_types, metrics_page, peer_calls_page
+    from generators import (
+        commands_page,
+        console_api_page,
+        errors_page,
+        message_types,
+        metrics_page,
+        peer_calls_page,
+        retries_table,
+    )
 
     for name, text in message_types.modules().items():
         yield ROOT / "nebula" / "wire" / "bodies" / f"{name}.py", text
@@ -22,5 +30,6 @@ def files() -> Iterator[tuple[Path, str]]:
     yield docs / "command.md", commands_page.with_commands((docs / "command.md").read_text(encoding="utf-8"))
     yield docs / "console-api.md", console_api_page.page()
     yield docs / "errors.md", errors_page.page()
+    yield docs / "job-reference.md", retries_table.with_table((docs / "job-reference.md").read_text(encoding="utf-8"))
     yield docs / "metrics.md", metrics_page.page()
     yield docs / "node-calls.md", peer_calls_page.page()

@@ -319,6 +319,30 @@ def clients() -> Picture:
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
+def job() -> Picture:
+    """The states of a job, as its program sees them."""
+    picture = Picture(760, 290)
+    picture.box(20, 110, 130, 56, "scheduled", "published with at=", kind="plain")
+    picture.box(200, 110, 120, 56, "waiting", "for a worker")
+    picture.box(400, 110, 130, 56, "running", "one attempt")
+    picture.box(620, 110, 120, 56, "finished", kind="disk")
+    picture.box(290, 14, 150, 56, "waiting to retry", "the pause grows", kind="plain")
+    picture.box(400, 220, 130, 56, "dead letter", "kept in a topic", kind="lost")
+    for words, x, y, *points in (
+        ("due", 174, 130, (150, 138), (196, 138)),
+        ("delivered", 358, 120, (320, 127), (396, 127)),
+        ("worker ends", 360, 168, (400, 150), (324, 150)),
+        ("returns", 573, 130, (530, 138), (616, 138)),
+        ("raises", 492, 80, (465, 110), (465, 42), (444, 42)),
+        ("due", 242, 80, (290, 42), (260, 42), (260, 106)),
+        ("GiveUp, last attempt, or repeated crashes", 596, 198, (465, 166), (465, 216)),
+        ("resent", 330, 240, (400, 248), (260, 248), (260, 170)),
+    ):
+        picture.arrow(*points)
+        picture.text(x, y, words, "small")
+    return picture
+
+
 PICTURES: dict[str, Callable[[], Picture]] = {
     "topic": topic,
     "commit": commit,
@@ -330,6 +354,7 @@ PICTURES: dict[str, Callable[[], Picture]] = {
     "rebalance": rebalance,
     "silences": silences,
     "clients": clients,
+    "job": job,
 }
 
 if __name__ == "__main__":

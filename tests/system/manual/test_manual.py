@@ -45,6 +45,7 @@ PROGRAMS = tuple(
         "dead-letters.md",
         "clients.md",
         "examples.md",
+        "job-tutorial.md",
         "queues.md",
         "tests.md",
         "transactions.md",
