@@ -85,7 +85,7 @@ class ThreadTests(WorkerCase):
         self.client.publish_many("in", [(str(number), "waiting") for number in range(5)])
         refusal = str(self.assertRaises(InvalidGroup, self.client.run_jobs, len, "in", group="g"))
         self.assertIn("handled again: nebula group delete g", refusal)
-        advice = re.search("`nebula (.*)`", refusal)[1].split()
+        advice = re.search("`nebula (.*?)`", refusal)[1].split()
         subprocess.run(
             [sys.executable, "-m", "nebula", *advice, "-b", self.broker.bootstrap], check=True, capture_output=True
         )

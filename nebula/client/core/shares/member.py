@@ -66,11 +66,13 @@ class ShareGroupConsumer(CoordinatedGroupConsumer):
     async def _advice_for_other_type(self) -> str:
         """How a queue can continue where the consumer group of its name has stopped."""
         offsets = defaultdict[str, list[str]](list)
+        deadline, topics = self._loop.now + self._cluster.settings.request_timeout, sorted(self.membership.topics)
         with suppress(ClientError):
-            deadline = self._loop.now + self._cluster.settings.request_timeout
-            for tp, commit in sorted((await fetch_committed(self.coordinator, None, deadline, stable=False)).items()):
-                if tp.topic in self.membership.topics:
-                    offsets[tp.topic].append(f"{tp.partition}:{commit.offset}")
+            missing = await self._cluster.missing_topics(topics, deadline)
+            known = [(topic, await self._cluster.topic(topic, deadline)) for topic in topics if topic not in missing]
+            partitions = [TopicPartition(topic, number) for topic, each in known for number in range(len(each.leaders))]
+            for tp, commit in sorted((await fetch_committed(self.coordinator, partitions, deadline, False)).items()):
+                offsets[tp.topic].append(f"{tp.partition}:{commit.offset}")
         if not offsets:
             return "Use another name for the queue, which then starts at the beginning of its topics"
         name = f"{self.coordinator.group}-jobs"
