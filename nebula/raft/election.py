@@ -18,6 +18,9 @@ Rules:
 6. A node that does not know where its log ended may have forgotten an acknowledgement. Its vote, also for itself,
    counts toward no majority. It counts only if every voter grants its vote: then no replica has a longer log to wait
    for (durability rule 13).
+7. An election needs two ballots on disk, one after the other, and is not given up for being slow. A node does not
+   campaign while its own ballot takes more than a tick to store. If that was slow, or a vote came after its election
+   was given up, the node waits longer by more than that time, until it knows a leader.
 
 Rule 6 ends when a leader catches the replica up. A leader never sends from before the position that it counts for a
 follower. So once the replica accepts an append, the leader counts none of its forgotten acknowledgements. Whatever was
@@ -52,6 +55,10 @@ if TYPE_CHECKING:
 NEVER = float("-inf")
 RETRY = 0.1, 0.4
 """Election timeouts until a lost election is tried again while the leader is known to be gone (rule 4)."""
+MIN_BALLOT_DELAY, MAX_BALLOT_DELAY = 0.25, 8.0
+"""Election timeouts from which a ballot counts as slow, and up to which its time is allowed for (rule 7)."""
+SLOW_BALLOT_WAIT = 1.25, 2.5
+"""The additional wait, in multiples of a slow ballot's time. A smaller spread would let candidates collide."""
 
 
 class PlannedChange(NamedTuple):
@@ -79,7 +86,18 @@ class Campaign:
 class LeaderElector:
     """A group's elections, as one member takes part in them."""
 
-    __slots__ = ("_deadline", "_heard_at", "_planned", "_raft", "_rng", "_suspected_at", "campaign")
+    __slots__ = (
+        "_asked_at",
+        "_ballot_delay",
+        "_deadline",
+        "_heard_at",
+        "_planned",
+        "_raft",
+        "_rng",
+        "_storing_since",
+        "_suspected_at",
+        "campaign",
+    )
 
     def __init__(self, raft: RaftNode, rng: random.Random) -> None:
         self._raft = raft
@@ -92,6 +110,10 @@ class LeaderElector:
         """When evidence last came that the leader is gone."""
         self._deadline = 0.0
         """The time at which to campaign, unless a leader's message arrives first."""
+        self._storing_since = self._asked_at = NEVER
+        """When a tick first found the ballot not on disk, and when this node last asked for votes."""
+        self._ballot_delay = 0.0
+        """The seconds that a slow ballot has taken since a leader was last known."""
         self.wait()
 
     # ── time and evidence ───────────────────────────────────────────────────────────────────────────────────────────
@@ -99,12 +121,25 @@ class LeaderElector:
     def wait(self, least: float = 1.0, most: float = 2.0) -> None:
         """Restart the election timer, with a random time between `least` and `most` election timeouts."""
         self._deadline = self._raft.now + self._raft.settings.election_timeout * self._rng.uniform(least, most)
+        if self._ballot_delay:
+            self._deadline += self._ballot_delay * self._rng.uniform(*SLOW_BALLOT_WAIT)
 
     def tick(self, now: float) -> None:
         """Campaign if the election timer has expired. Called while this node is not the leader."""
+        if not self._raft.is_ballot_stored:
+            if self._storing_since != NEVER:
+                return
+            self._storing_since = now
         if now >= self._deadline:
             self._schedule_retry()
             self._request_pre_votes()
+
+    def _allow_for_ballot(self, since: float) -> None:
+        """Apply rule 7 to a ballot that this node has awaited `since` that time."""
+        raft, timeout = self._raft, self._raft.settings.election_timeout
+        if since != NEVER and raft.leader is None and raft.now - since >= MIN_BALLOT_DELAY * timeout:
+            self._ballot_delay = min(raft.now - since, MAX_BALLOT_DELAY * timeout)
+            self.wait()
 
     def _schedule_retry(self) -> None:
         """Set the time of the next attempt, in case the one that begins now fails (rule 4)."""
@@ -130,7 +165,7 @@ class LeaderElector:
     def heard(self) -> None:
         """The leader was heard, so no election is needed."""
         self._heard_at = self._raft.now
-        self.campaign = None
+        self.campaign, self._ballot_delay = None, 0.0
         self.wait()
 
     def allow_for_delay(self, seconds: float) -> None:
@@ -226,7 +261,10 @@ class LeaderElector:
 
     def ballot_persisted(self) -> None:
         """The current ballot is on disk. If this node stands, its own vote counts from now on."""
+        self._allow_for_ballot(self._storing_since)
+        self._storing_since = NEVER
         if self.campaign is not None and not self.campaign.is_pre_vote:
+            self._asked_at = self._raft.now
             self._count(self._raft.me, self._raft.former_end_unknown)
 
     def _won(self) -> bool:
@@ -248,8 +286,13 @@ class LeaderElector:
         if if_unanimous:
             mark_rare("a vote counts only if it is unanimous")
             self.campaign.if_unanimous.add(voter)
-        if self._won():
-            self.stand() if is_pre_vote else self._raft.lead_now()
+        if not self._won():
+            return
+        if is_pre_vote:
+            self.stand()
+        else:
+            self._ballot_delay = 0.0
+            self._raft.lead_now()
 
     # ── messages ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -302,8 +345,11 @@ class LeaderElector:
 
     def vote_reply(self, sender: Voter, message: m.VoteReply) -> None:
         campaign = self.campaign
-        if campaign is not None and not campaign.is_pre_vote and message.granted and message.term == self._raft.term:
-            self._count(sender, message.if_unanimous)
+        if campaign is not None and message.granted and message.term == self._raft.term:
+            if campaign.is_pre_vote:
+                self._allow_for_ballot(self._asked_at)
+            else:
+                self._count(sender, message.if_unanimous)
 
     def timeout_now(self, sender: Voter, message: m.TimeoutNow) -> None:
         """The leader of this term hands over.

@@ -192,6 +192,10 @@ class RaftNode:
         return self.commit.term < self.term == self.members.since.term
 
     @property
+    def is_ballot_stored(self) -> bool:
+        return self._durable is self.ballot
+
+    @property
     def confirmed_round(self) -> int:
         return self.lead.confirmed if self.lead is not None else 0
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 SLOW_SYNC_S = 0.5
 """Half of the default election timeout.
-A slower disk takes too long to store a vote, so elections that need it keep failing."""
+A slower disk takes too long to store a vote, so an election that needs it pauses writes for seconds."""
 BYTES_PER_S, S_PER_FILE = 20e6, 0.01
 """The allowance for the size of a sync round. A spinning disk is faster."""
 

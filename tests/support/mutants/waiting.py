@@ -5,6 +5,7 @@ from __future__ import annotations
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.slow_followers import Quorum, SlowFollowers
+from nebula.raft.election import LeaderElector
 from tests.support.mutants.catchers import Seeds, Test
 from tests.support.mutants.mutation import Mutant
 
@@ -24,4 +25,10 @@ WAITING = (
     Mutant("waiting: the producers of a slow partition return to the fast path",
            ClientSockets._attach, " or connection.account.follower", "",
            (Test("broker.kafka.test_back_pressure.SlowFollowerTests"),)),
+    Mutant("waiting: a candidate gives up while its own ballot is being stored",
+           LeaderElector.tick, "not self._raft.is_ballot_stored", "False",
+           (Test("raft.test_slow_ballots"), Seeds("slow disks on a majority", (4,), most=6))),
+    Mutant("waiting: a candidate never waits for a slow voter",
+           LeaderElector.vote_reply, "self._allow_for_ballot(self._asked_at)", "pass",
+           (Test("raft.test_slow_ballots"), Seeds("slow disks on a majority", (1,), most=6))),
 )

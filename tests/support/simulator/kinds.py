@@ -29,7 +29,13 @@ from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
 from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
-from tests.support.simulator.cluster.under_load import BulkLoadWorld, SlowFollowerWorld, ThinLinkWorld, UnequalWorld
+from tests.support.simulator.cluster.under_load import (
+    BulkLoadWorld,
+    SlowFollowerWorld,
+    SlowMajorityWorld,
+    ThinLinkWorld,
+    UnequalWorld,
+)
 from tests.support.simulator.cluster.world import BusyWorld, WholeWorld
 from tests.support.simulator.partition.compaction import CompactedWorld
 from tests.support.simulator.partition.damage import DamagedWorld
@@ -104,6 +110,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "catch-up over a thin link": ThinLinkWorld,
     "bulk load": BulkLoadWorld,
     "a slow follower": SlowFollowerWorld,
+    "slow disks on a majority": SlowMajorityWorld,
     "handovers": HandoverComparison,
     "damaged disks of whole nodes": DamagedDisks,
     "moves during a restore": RestoringWorld,

@@ -29,6 +29,10 @@ class UnderLoadTests(SynchronousTestCase):
         """If this failed, a slow follower would throttle the partitions whose quorums do not need it."""
         WORLDS["a slow follower"](1).run()
 
+    def test_slow_disks_on_a_majority(self) -> None:
+        """If this failed, a partition would stay without a leader for as long as its disks are slow."""
+        WORLDS["slow disks on a majority"](3).run()
+
     def test_faults_while_requests_wait(self) -> None:
         """If this failed, a request that waits for the commit budget would be lost, reordered or left waiting."""
         WORLDS["saturated nodes"](0).run()

@@ -276,3 +276,41 @@ class SlowFollowerWorld(LoadedScene):
             self.require(rate >= wanted, f"{name} has taken {rate:,.0f} bytes/s")
         self.require(healthy.longest_wait_s < 1, f"the healthy topic has waited for {healthy.longest_wait_s:.1f} s")
         slow.files.bytes_per_s = math.inf
+
+
+class SlowMajorityWorld(LoadedScene):
+    """The disks of two nodes of three, or of all, take seconds for a sync. Writes are slow and never stop, also if a
+    partition needs an election meanwhile."""
+
+    def play(self) -> None:
+        topic = self.create("orders", on=("n1", "n2", "n3"))
+        sync_s = (2.0, 1.0, 0.6)[self.seed // 6 % 3]
+        slow = (("n1", "n2"), ("n2", "n3"), ("n1", "n2", "n3"))[self.seed // 2 % 3]
+        self.begin_load(topic, interval_s=0.3)
+        self.run_for(self.rng.uniform(1, 2))
+        for name in slow:
+            self.members[name].machine.files.latency_s = sync_s
+        self.note(f"# each sync of {slow} takes {sync_s} s")
+        self._require_commits(topic, 4, 5 * sync_s)
+        leader = self.leader_of(topic)
+        if self.seed % 2:
+            self.stop(leader)
+        else:
+            leader.node.replicas.by_name[TopicPartition("orders", 0)].step_down()
+        self.note(f"# {leader.name} leads no more")
+        self._require_commits(topic, 1, 10 + 20 * sync_s)
+        self.note("# again")
+        self._require_commits(topic, 4, 10 + 5 * sync_s)
+        for member in self.members.values():
+            member.machine.files.latency_s = 0.0
+        if self.seed % 2:
+            leader.start()
+
+    def _require_commits(self, topic: OperatedTopic, count: int, seconds: float) -> None:
+        def committed() -> int:
+            leader = self.leader(topic.name)
+            return leader.high_watermark if leader is not None and leader.serving else -1
+
+        for _ in range(count):
+            before = max(each.high_watermark for name in self.members if (each := self.replica(name, topic)))
+            self.wait("records are committed", lambda: committed() > before, seconds, every=20)
