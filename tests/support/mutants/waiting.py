@@ -2,17 +2,31 @@
 
 from __future__ import annotations
 
+from nebula.broker.kafka.apis.produce import ProduceApi
 from nebula.broker.kafka.client_sockets import ClientSockets
+from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.slow_followers import Quorum, SlowFollowers
 from nebula.raft.election import LeaderElector
 from tests.support.mutants.catchers import Seeds, Test
 from tests.support.mutants.mutation import Mutant
 
+PLAIN_PRODUCERS = Seeds("plain producers under overload", most=10)
 SLOW_FOLLOWERS = Test("broker.replicas.test_slow_followers")
 
 # fmt: off
 WAITING = (
+    Mutant("waiting: a close discards the requests that arrived before it",
+           ClientProtocol.connectionLost, "bool(self._later or self._held)", "False",
+           (Test("broker.kafka.test_waiting_requests.TlsTests"), PLAIN_PRODUCERS)),
+    Mutant("waiting: a request is refused for having waited, and later ones overtake it",
+           ProduceApi._produce_all, "self._append(topic, name, part, row, version, call)",
+           "waited_s = self.budget._clock.seconds() - account.queued_at\n"
+           "                if body['acks'] and body['timeout_ms'] / 1000 < waited_s < 1e9:\n"
+           "                    account.queued_at = -1e10\n"
+           "                    raise CallRefused(errors.REQUEST_TIMED_OUT)\n"
+           "                self._append(topic, name, part, row, version, call)",
+           (PLAIN_PRODUCERS,)),
     Mutant("waiting: all partitions share the queue of a slow follower",
            CommitBudget.assign, "self._followers.follower_for(group)", "None",
            (SLOW_FOLLOWERS, Seeds("a slow follower", most=4))),

@@ -26,6 +26,7 @@ from tests.support.simulator.cluster.late_call_worlds import (
 )
 from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
+from tests.support.simulator.cluster.plain_producers import PlainProducersWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
 from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
@@ -109,6 +110,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "unequal nodes": UnequalWorld,
     "catch-up over a thin link": ThinLinkWorld,
     "bulk load": BulkLoadWorld,
+    "plain producers under overload": PlainProducersWorld,
     "a slow follower": SlowFollowerWorld,
     "slow disks on a majority": SlowMajorityWorld,
     "handovers": HandoverComparison,

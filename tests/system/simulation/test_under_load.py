@@ -33,6 +33,10 @@ class UnderLoadTests(SynchronousTestCase):
         """If this failed, a partition would stay without a leader for as long as its disks are slow."""
         WORLDS["slow disks on a majority"](3).run()
 
+    def test_plain_producers(self) -> None:
+        """If this failed, overload alone would lose or reorder the records of producers without idempotence."""
+        WORLDS["plain producers under overload"](1).run()
+
     def test_faults_while_requests_wait(self) -> None:
         """If this failed, a request that waits for the commit budget would be lost, reordered or left waiting."""
         WORLDS["saturated nodes"](0).run()

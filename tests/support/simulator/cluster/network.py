@@ -38,6 +38,8 @@ WINDOW = 256 << 10
 MTU = 1400
 CLOSED = b""
 """Travels as the last bytes: the other side has closed."""
+READ_AHEAD = 64 << 10
+"""The bytes of one read under TLS."""
 TURN_S = 0.02
 """For how long one connection may occupy a link before the next has its turn."""
 
@@ -185,6 +187,8 @@ class End:
     """One side of a connection: the transport of its protocol."""
 
     disconnecting = False
+    reads_ahead = False
+    """Whether the last bytes and the close behind them are delivered although reading is paused, as TLS does it."""
 
     def __init__(self, network: SimulatedNetwork, process: Process, here: tuple[str, int]) -> None:
         self.network = network
@@ -300,6 +304,11 @@ class End:
                 self.lose(error.ConnectionDone())
             else:
                 self.protocol.dataReceived(data)
+        if self.reads_ahead and not self.dead and CLOSED in self._unread and sum(map(len, self._unread)) <= READ_AHEAD:
+            self.protocol.detach()
+            rest, self._unread = b"".join(self._unread), deque()
+            self.protocol.dataReceived(rest)
+            self.lose(error.ConnectionDone())
         self.other._look()
 
     @property
