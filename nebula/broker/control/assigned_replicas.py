@@ -220,7 +220,7 @@ class AssignedReplicas:
         if group not in self._replicas.groups and (not self._current or self._is_awaited(group, tp)):
             self._missing.add(group)
             return None
-        if self._replicas.await_removal(group, lambda: self.open_again(group)):
+        if self._replicas.removal.postpone(group, lambda: self.open_again(group)):
             return None
         segment_bytes = int(effective_config(topic.configs, "segment.bytes"))
         replica = self._replicas.try_open(group, str(tp), self._founders(info), tp, segment_bytes, info.term)

@@ -57,6 +57,11 @@ class FileRemoval:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    @property
+    def backlog(self) -> tuple[int, int]:
+        """The closed replicas, and the obsolete segments of open ones, whose files are still to be deleted."""
+        return len(self._waiting), self._files.removals.segments
+
     def add(self, group: GroupID, replica: Replica | None) -> None:
         """The group's replica has stopped, if there was one, and its files are to go."""
         self._waiting[group] = replica or self._waiting.get(group)

@@ -94,7 +94,7 @@ class Replicas(ReplicaListener):
                 "NEB-1303 {path} was corrupt or missing, and has been restored from its copy. Check the disk.",
                 path=path,
             )
-        self._removal = FileRemoval(self._files, ballots, environment.clock)
+        self.removal = FileRemoval(self._files, ballots, environment.clock)
         self._drain = drain
         self._presence = presence
         self._rng = environment.rng
@@ -163,7 +163,7 @@ class Replicas(ReplicaListener):
             replica = self.groups[group]
             replica.configure(segment_bytes=segment_bytes, min_durable=replica.min_durable, caching=replica.caching)
             return replica
-        self._removal.finish(group)
+        self.removal.finish(group)
         log = self._files.open(group, name, voters, segment_bytes)
         if tp is not None:
             log.chain.stagger(tp.partition)
@@ -275,7 +275,7 @@ class Replicas(ReplicaListener):
 
     def can_create_soon(self, group: GroupID, name: str) -> bool:
         """Whether `open` would create the replica's log, and `create_soon` can do that before."""
-        is_busy = group in self._removal or (self._repairs is not None and group in self._repairs)
+        is_busy = group in self.removal or (self._repairs is not None and group in self._repairs)
         return not (group in self.groups or is_busy or self._drain.space.full) and self._files.is_absent(group, name)
 
     def create_soon(self, logs: Sequence[NewLog], done: Callable[[], None]) -> None:
@@ -284,10 +284,6 @@ class Replicas(ReplicaListener):
         self._files.create_soon(
             logs, lambda error: drain.afterwards(done) if error is None else drain.disk_failed(error)
         )
-
-    def await_removal(self, group: GroupID, then: Callable[[], None]) -> bool:
-        """If the files of an earlier replica of `group` are being deleted, call `then` after that, and return True."""
-        return self._removal.postpone(group, then)
 
     def on_disk(self, group: GroupID, name: str) -> bool:
         """Whether this node has a log of `group`, open or not."""
@@ -301,7 +297,7 @@ class Replicas(ReplicaListener):
         """
         self.opening = True
         for group, tp in self._files.here():
-            if group not in self.groups and group not in self._removal:
+            if group not in self.groups and group not in self.removal:
                 with suppress(IncompleteLog):
                     self.try_open(group, str(tp), None, tp, SEGMENT_BYTES)
             yield group
@@ -318,7 +314,7 @@ class Replicas(ReplicaListener):
         def delete() -> None:
             for number, group in enumerate(groups):
                 self._delete(group, number < CLOSED_AT_ONCE)
-            self._removal.tick()
+            self.removal.tick()
 
         self._drain.afterwards(delete)
 
@@ -327,7 +323,7 @@ class Replicas(ReplicaListener):
 
         The ballots of a group that only moved away are kept permanently: it may come back.
         """
-        self._drain.afterwards(lambda: self._removal.forget(groups))
+        self._drain.afterwards(lambda: self.removal.forget(groups))
 
     def _delete(self, group: GroupID, at_once: bool) -> None:
         if self._repairs is not None:
@@ -341,14 +337,14 @@ class Replicas(ReplicaListener):
             self._unname(replica)
             replica.stopped = True
             self._drain.detach(replica)
-        self._removal.add(group, replica)
+        self.removal.add(group, replica)
         if replica is not None and (at_once or not replica.dormant or has_requests):
-            self._removal.close(group)
+            self.removal.close(group)
 
     def held(self) -> list[GroupID]:
         """The groups with data on this node: open replicas, and the files of those that are corrupt or
         could not be opened."""
-        return sorted(group for group in self._files.groups() | self.groups.keys() if group not in self._removal)
+        return sorted(group for group in self._files.groups() | self.groups.keys() if group not in self.removal)
 
     def sweep(self, kept: set[GroupID], below: GroupID) -> None:
         """Delete every replica, open or half deleted, of the groups under `below` that are not in `kept`."""
@@ -411,13 +407,13 @@ class Replicas(ReplicaListener):
             so it is no evidence against a leader. On a busy machine such elections would make it busier still.
         """
         self._pace()
-        if self._removal:
-            self._drain.afterwards(self._removal.tick)
+        if self.removal:
+            self._drain.afterwards(self.removal.tick)
         if late > LATE_S:
             for replica in self.active.values():
                 replica.raft.allow_for_delay(DELAY_CREDIT * late)
         now = self._ticked = self._clock()
-        self._removal.free_memory(now)
+        self.removal.free_memory(now)
         self._checkpoints.begin_next()
         if self._visits:
             self._visits.popleft()()
@@ -425,14 +421,9 @@ class Replicas(ReplicaListener):
             self._drain.call_replica(replica, replica.tick, now)
 
     @property
-    def pending_removals(self) -> tuple[int, int]:
-        """The closed replicas, and the obsolete segments of open ones, whose files are still to be deleted."""
-        return len(self._removal), self._files.removals.segments
-
-    @property
     def is_changing(self) -> bool:
         """Whether replicas are being opened or visited, or files are being deleted."""
-        return self.opening or bool(self._removal or self._visits)
+        return self.opening or bool(self.removal or self._visits)
 
     @property
     def disk_full(self) -> bool:
@@ -671,5 +662,5 @@ class Replicas(ReplicaListener):
                     replica.save()
         for replica in self.groups.values():
             replica.close(save=False)
-        self._removal.close_all()
+        self.removal.close_all()
         self._files.close()

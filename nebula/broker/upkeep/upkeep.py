@@ -83,7 +83,7 @@ class Upkeep:
         yield from self.backlogs.problems()
 
     def _backlog_sizes(self) -> dict[str, int]:
-        replicas, segments = self._replicas.pending_removals
+        replicas, segments = self._replicas.removal.backlog
         return {
             "compaction": len(self.compaction.due_since),
             "retention": self.cleaner.expired_segments,

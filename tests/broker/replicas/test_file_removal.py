@@ -135,7 +135,7 @@ class FileRemovalTests(SynchronousTestCase):
             node.tick()
             node.tick()
             self.assertEqual((self.left(), len(node.ballots.ballots)), (left, MANY))
-            self.assertEqual((node.replicas.pending_removals, background.run()), ((left, 0), 1))
+            self.assertEqual((node.replicas.removal.backlog, background.run()), ((left, 0), 1))
         self.assertEqual((self.left(), len(node.ballots.ballots), node.replicas.is_changing), (0, 0, False))
 
     def test_nothing_waits_for_a_removal(self) -> None:
@@ -163,11 +163,11 @@ class FileRemovalTests(SynchronousTestCase):
         background, left = ByHand(), []
         node = ManualHost(self.disk, background=background)
         node.replicas.delete(*self.groups)
-        self.assertTrue(node.replicas.await_removal(MANY, lambda: left.append(self.left())))
+        self.assertTrue(node.replicas.removal.postpone(MANY, lambda: left.append(self.left())))
         for _ in range(4):
             node.tick()
             background.run()
-        self.assertEqual((left, self.left(), node.replicas.await_removal(MANY, self.fail)), ([MANY - 1], 0, False))
+        self.assertEqual((left, self.left(), node.replicas.removal.postpone(MANY, self.fail)), ([MANY - 1], 0, False))
 
     def test_one_comes_back_during_the_deletion(self) -> None:
         """If this failed, the background job would delete the new log of a replica that is moved back here."""
