@@ -13,12 +13,12 @@ a topic of its own, and reads them. Its latency counts from when a record is due
     steady     nothing changes
     changes    once a second, a topic is created or deleted, or a config or an ACL changes
     deletion   the large topic is deleted, and the changes continue
-    restart    a node is stopped in order and started again; with one node, that is an outage
+    restart    a node is stopped in order and started again, until the crowd has no more errors
     grown      steady, changes and deletion together
 
 A backlog's figure is its largest series in any scrape of the phase. Turns are in CPU time; those up to 2 ms are shown
-as 2 ms. Recording them costs a few percent of the nodes' CPU time. The exit status is 1 if a run has no result, or if a
-record of the bystander is missing.
+as 2 ms. Recording them costs a few percent of the nodes' CPU time. The exit status is 1 if a run has no result, if the
+crowd does not recover from the restart, or if a record of the bystander is missing.
 
 Systems: `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. `kafka` has flush.messages=1, and
 `kafka-nosync` Kafka's default. They run on one node only, are warmed up for 30 s before `alone` and `steady`, and are
@@ -132,7 +132,7 @@ def main() -> int:
                 print(f"{system} with --nodes {nodes}: no result: {reason}", file=sys.stderr)
     if options.json:
         options.json.write_text(json.dumps(results, indent=1))
-    return int(len(results) < len(options.runs) or any(each["missing"] for each in results))
+    return int(len(results) < len(options.runs) or any(each["missing"] or each["failure"] for each in results))
 
 
 if __name__ == "__main__":

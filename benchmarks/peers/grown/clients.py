@@ -59,6 +59,11 @@ class Clients:
             raise NoFigure(f"the {self._role} ended with status {self._process.returncode}: {self.last_errors()}")
         return list(map(json.loads, self._output.read_text().split("\n")[:-1]))
 
+    def counts(self) -> CrowdCounts:
+        """The latest counts of a crowd. :raises NoFigure: it has failed."""
+        rows = self.rows()
+        return CrowdCounts(**rows[-1]) if rows else CrowdCounts()
+
     def last_errors(self) -> str:
         return self._log.read_text()[-500:]
 

@@ -14,7 +14,6 @@ COMPACTED = {"cleanup.policy": "compact", "segment.ms": "30000", "min.cleanable.
 PRODUCER_INTERVAL_S = 10.0
 TRANSIENT_EVERY = 41
 """One in so many producers connects anew for each record. It is prime, so they are spread over all kinds of topics."""
-PRODUCERS_STARTED_PER_S = 100
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,11 +48,6 @@ class Population:
         """The crowd's count `ready` when all its clients work."""
         return self.partitions + self.consumers + self.queues
 
-    @property
-    def ramp_s(self) -> float:
-        """The time within which the crowd starts."""
-        return self.partitions / PRODUCERS_STARTED_PER_S
-
     def names(self) -> list[str]:
         """The topics: first the compacted ones, and last the queues."""
         return [f"{PREFIX}{number}" for number in range(self.topics)]
@@ -69,7 +63,6 @@ class Population:
             ],
             "consumers": _members(names[: self.groups], self.consumers),
             "workers": _members(names[-self.queues :], self.workers),
-            "ramp_s": self.ramp_s,
             "interval_s": interval_s,
         }
 

@@ -96,6 +96,7 @@ def summarize(run: Run) -> dict[str, Any]:
     return {
         "phases": {phase.name: _figures(run, phase) for phase in _periods(run)},
         "timeline_ms": _timeline(run),
+        "failure": run.failure,
         "missing": sum(min(each.ack_us, each.end_to_end_us) < 0 for each in run.timings),
     }
 
@@ -128,6 +129,8 @@ def describe(run: Run, summary: Mapping[str, Any]) -> Iterator[str]:
     yield from _table(summary["phases"])
     alone, grown = (summary["phases"][name]["  end-to-end p99"] for name in (ALONE, GROWN))
     yield f"\nThe bystander's p99 is {grown:,.1f} ms in the grown cluster, {grown / alone:,.1f} times its p99 alone."
+    if run.failure:
+        yield run.failure
     if summary["missing"]:
         yield f"{summary['missing']:,} of its records were not acknowledged, or not consumed."
     yield "\nIts highest latency in each second, in ms:"

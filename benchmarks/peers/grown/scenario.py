@@ -7,8 +7,10 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
+from subprocess import TimeoutExpired
 from typing import Any, NamedTuple
 
+from nebula.testing.processes import ClusterFailed
 from peers.grown.changes import Administrator, Change
 from peers.grown.clients import Clients, CrowdCounts, Timing
 from peers.grown.monitors import Scrape, Usage, UsageMonitor, repeating, scrape
@@ -31,7 +33,9 @@ BYSTANDER_RATE = 100
 """Records per second."""
 USAGE_INTERVAL_S, SCRAPE_INTERVAL_S = 0.5, 15.0
 JOIN_TIMEOUT_S = 120.0
-"""How long after its last client has started the crowd must work."""
+"""How long the crowd may make no progress while it joins, or have errors after the restart."""
+QUIET_S = 3.0
+"""The time without errors after which the crowd has recovered."""
 FILL_S_PER_MB = 1.0
 BEFORE_RESTART_S = 2.0
 """A pause in which the last records of the previous phase arrive."""
@@ -55,6 +59,8 @@ class Run:
     changes: list[Change] = field(default_factory=list)
     turns: list[Turn] | None = None
     """None if they were not recorded."""
+    failure: str = ""
+    """What has gone wrong in the restart."""
 
 
 class Scenario:
@@ -104,8 +110,7 @@ class Scenario:
                 administrator.keep_changing(phase_s)
         time.sleep(BEFORE_RESTART_S)
         with self._phase(RESTART):
-            servers.restart_node()
-            time.sleep(phase_s)
+            self._restart(crowd)
         run.changes = administrator.changes
         run.timings = [Timing(**row) for row in bystander.finish()]
         run.crowd = [CrowdCounts(**row) for row in crowd.finish()]
@@ -132,14 +137,28 @@ class Scenario:
         servers.add_topics(names[population.compacted_topics :], PARTITIONS_PER_TOPIC, {})
 
     def _await_crowd(self, crowd: Clients) -> None:
-        wanted, ready = self._population.ready_count, 0
-        deadline = time.monotonic() + self._population.ramp_s + JOIN_TIMEOUT_S
+        wanted, ready, progress_at = self._population.ready_count, 0, time.monotonic()
         while ready < wanted:
-            if time.monotonic() > deadline:
+            if time.monotonic() > progress_at + JOIN_TIMEOUT_S:
                 raise NoFigure(f"only {ready:,} of {wanted:,} clients work; try a lower --scale\n{crowd.last_errors()}")
             time.sleep(1)
             self._servers.check()
-            ready = max((row["ready"] for row in crowd.rows()), default=0)
+            if (count := crowd.counts().ready) > ready:
+                ready, progress_at = count, time.monotonic()
+
+    def _restart(self, crowd: Clients) -> None:
+        """Restart a node, and wait until the crowd has recovered. A failure leaves the earlier phases valid."""
+        try:
+            self._servers.restart_node()
+        except (ClusterFailed, TimeoutExpired) as error:
+            self._run.failure = f"The restart failed: {error}"
+            return
+        began, errors = time.monotonic(), -1
+        while errors < (errors := crowd.counts().errors) or time.monotonic() < began + self._phase_s:
+            if time.monotonic() > began + max(JOIN_TIMEOUT_S, self._phase_s + QUIET_S):
+                self._run.failure = f"The crowd has not recovered from the restart: {crowd.last_errors()}"
+                return
+            time.sleep(QUIET_S)
 
     def _start_scrapes(self) -> None:
         """Scrape each node at its own times, as Prometheus does."""

@@ -13,14 +13,16 @@ import (
 
 const reportInterval = 250 * time.Millisecond
 
+// The clients of one kind that start at once. At a fixed rate, a slow machine would begin with a reconnection storm.
+const maxStarting = 3
+
 // Member is a consumer or a queue worker.
 type Member struct{ Group, Topic string }
 
-// Crowd lists its clients. Those of each kind start evenly within Ramp seconds.
+// Crowd lists its clients.
 type Crowd struct {
 	Producers          []Producer
 	Consumers, Workers []Member
-	Ramp               float64 `json:"ramp_s"`
 	Interval           float64 `json:"interval_s"`
 
 	mutex  sync.Mutex
@@ -63,7 +65,7 @@ func (crowd *Crowd) poll(client *kgo.Client) int {
 	return fetches.NumRecords()
 }
 
-func (crowd *Crowd) consume(access *Access, member Member) {
+func (crowd *Crowd) consume(access *Access, member Member, started func()) {
 	ready := sync.OnceFunc(func() { crowd.add(&crowd.counts.Ready, 1) })
 	client := access.connect(kgo.ConsumerGroup(member.Group), kgo.ConsumeTopics(member.Topic),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
@@ -71,14 +73,18 @@ func (crowd *Crowd) consume(access *Access, member Member) {
 				ready()
 			}
 		}))
+	client.Ping(context.Background())
+	started()
 	for {
 		crowd.add(&crowd.counts.Consumed, crowd.poll(client))
 	}
 }
 
 // work accepts each job with its next poll.
-func (crowd *Crowd) work(access *Access, member Member) {
+func (crowd *Crowd) work(access *Access, member Member, started func()) {
 	client := access.connect(kgo.ShareGroup(member.Group), kgo.ConsumeTopics(member.Topic))
+	client.Ping(context.Background())
+	started()
 	for {
 		jobs := crowd.poll(client)
 		crowd.mutex.Lock()
@@ -91,17 +97,19 @@ func (crowd *Crowd) work(access *Access, member Member) {
 	}
 }
 
-func startEvenly[T any](crowd *Crowd, access *Access, clients []T, run func(*Access, T)) {
-	for number, client := range clients {
-		time.AfterFunc(seconds(crowd.Ramp*float64(number)/float64(len(clients))), func() { run(access, client) })
+func startAll[T any](access *Access, clients []T, run func(*Access, T, func())) {
+	starting := make(chan struct{}, maxStarting)
+	for _, client := range clients {
+		starting <- struct{}{}
+		go run(access, client, func() { <-starting })
 	}
 }
 
 func (crowd *Crowd) run(stop context.Context, access *Access, output *json.Encoder) {
 	crowd.served = map[string]bool{}
-	startEvenly(crowd, access, crowd.Producers, crowd.produce)
-	startEvenly(crowd, access, crowd.Consumers, crowd.consume)
-	startEvenly(crowd, access, crowd.Workers, crowd.work)
+	go startAll(access, crowd.Producers, crowd.produce)
+	go startAll(access, crowd.Consumers, crowd.consume)
+	go startAll(access, crowd.Workers, crowd.work)
 	for ; stop.Err() == nil; time.Sleep(reportInterval) {
 		crowd.mutex.Lock()
 		counts := crowd.counts

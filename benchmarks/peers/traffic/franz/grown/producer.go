@@ -41,8 +41,11 @@ type Producer struct {
 	sequence   int32
 }
 
-func (crowd *Crowd) produce(access *Access, producer Producer) {
-	ready := sync.OnceFunc(func() { crowd.add(&crowd.counts.Ready, 1) })
+func (crowd *Crowd) produce(access *Access, producer Producer, started func()) {
+	ready := sync.OnceFunc(func() {
+		crowd.add(&crowd.counts.Ready, 1)
+		started()
+	})
 	// The first interval is random, so that the records are spread evenly however the producers have started.
 	for wait := rand.Float64() * crowd.Interval; ; wait = crowd.Interval {
 		for err := producer.attempt(crowd, access); err != nil; err = producer.attempt(crowd, access) {
