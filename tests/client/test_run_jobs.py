@@ -8,9 +8,11 @@ from contextvars import ContextVar
 from twisted.internet.defer import Deferred
 
 from nebula.client import GiveUp, Retry
+from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.client.core.shares.session import ACCEPT
-from nebula.errors import ConnectionRefused, InvalidArgument, NoSuchTopic
+from nebula.client.core.shares.session import ACCEPT, RELEASE, RENEW
+from nebula.errors import ConnectionRefused, InvalidArgument, NoSuchTopic, NotAuthorised
+from nebula.records.retries import RetryState
 from tests.client.scripted_queue import ManualHandler, QueueCase
 from tests.client.test_worker_outcomes import GroupCase, raising
 
@@ -60,6 +62,28 @@ class RunJobsTests(QueueCase):
         handler.fail(0, ConnectionRefused())
         self.offer(1)
         self.assertEqual((handler.started, self.retries, self.acknowledged()), ([0, 1], [], []))
+
+    def test_a_retry_of_a_topic_that_the_worker_does_not_read(self):
+        """If this failed, a handler would get another kind of job, or that job's retry would be lost or changed."""
+        state, stored = RetryState("mails", 0, 7, 0, 2, 2, 500, 0, "OSError"), []
+
+        async def refuse(*_arguments):
+            raise NotAuthorised
+
+        async def store(_topic, job, state, _due):
+            stored.append((job.topic, state))
+
+        self.patch(retry_topic, "retry_topic", lambda _group: "stars")  # the scripted leaders have only this topic
+        for schedule, expected in ((store, ACCEPT), (refuse, RELEASE)):
+            self.begin()
+            self.patch(RetryTopic, "schedule", schedule)
+            self.append(b"job", headers=state.headers(()))
+            self.client.run_jobs((seen := []).append, "stars", group="g")
+            self.offer(5)
+            found = [each[:2] for each in self.acknowledged(61) if each[1] != RENEW]
+            self.assertEqual((seen, found), ([], [(5, expected)]))
+            self.assertEqual(self.warnings("different groups"), 1)
+        self.assertEqual(stored, [("mails", state)])
 
     def test_mistakes(self):
         """If this failed, a wrong argument would be ignored, or be noticed only when a job fails."""

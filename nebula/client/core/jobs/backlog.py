@@ -21,6 +21,7 @@ from typing import Generic
 
 from nebula.client.core.jobs.job import (
     FINISHED,
+    RETURNED,
     SETTLED,
     TAKEN,
     FetchedJob,
@@ -129,7 +130,7 @@ class Backlog(Generic[PartitionT]):
         """A taken job has failed. It blocks its key until `resume` makes it ready again."""
         with self._lock:
             if job in self._revoked:
-                self._leave(job, JobOutcome.RETURNED)
+                self._leave(job, RETURNED)
             else:
                 job.move(JobState.PAUSED)
                 self._paused.add(job)
@@ -156,12 +157,12 @@ class Backlog(Generic[PartitionT]):
             heapify(self._ready)
             self._paused.difference_update(waiting)
             for job in waiting:
-                self._leave(job, JobOutcome.RETURNED)
+                self._leave(job, RETURNED)
 
     def return_unstarted(self, jobs: Iterable[FetchedJob[PartitionT]]) -> None:
         """Settle jobs that were never ready, so that no other job waits for them."""
         for job in jobs:
-            job.state, job.outcome = SETTLED, JobOutcome.RETURNED
+            job.state, job.outcome = SETTLED, RETURNED
             self.settled.append(job)
 
     def close(self) -> None:
@@ -174,7 +175,7 @@ class Backlog(Generic[PartitionT]):
             wake()
 
     def _leave(self, job: FetchedJob[PartitionT], outcome: JobOutcome) -> None:
-        if outcome is not FINISHED and outcome is JobOutcome.RETURNED and job.has_started:
+        if outcome is RETURNED and job.has_started:
             outcome = JobOutcome.INTERRUPTED
         job.state, job.outcome = SETTLED, outcome
         self.settled.append(job)

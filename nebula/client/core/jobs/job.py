@@ -46,7 +46,7 @@ class JobOutcome(Enum):
 
 # These are read for each job, and in Python 3.11 a member of an enum is slow to look up.
 WAITING, TAKEN, RUNNING, SETTLED = JobState.WAITING, JobState.TAKEN, JobState.RUNNING, JobState.SETTLED
-FINISHED = JobOutcome.FINISHED
+FINISHED, RETURNED = JobOutcome.FINISHED, JobOutcome.RETURNED
 
 
 class AttemptHistory(NamedTuple):

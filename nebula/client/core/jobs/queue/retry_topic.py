@@ -195,6 +195,11 @@ class RetryTopic:
 
     def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
         """When a retry is to come again, unchanged, for a worker of the group that reads its job's topic."""
+        self._warn(
+            (state.topic, self.name),
+            f"other workers of group {self._group!r} read {state.topic!r}, which this one does not. That delays their "
+            "retries, because each worker gets some: give workers with different topics different groups",
+        )
         if (late_s := self._late_s(job, state)) >= MAX_PASS_ON_S:
             self._warn(
                 state.topic,
