@@ -216,19 +216,13 @@ class WorkerMethods(LetterMethods):
         """Call a handler for each record of a consumer group, in the order of each key, until it is stopped.
         For background jobs, use `run_jobs`.
 
-        ::
-
-            client.run(bill, "orders", group="billing", concurrency=32, into=Order)
-
         A record is committed when its handler has returned. If the handler raises, the record is retried and then
-        dead-lettered, by the rules of `dead_letters`. It stops as `run_jobs` does.
+        dead-lettered, by the rules of `dead_letters`. It stops as `run_jobs` does, which also explains the arguments
+        that are not listed here.
 
-        :param handler: as for `run_jobs`. The worker waits for a future that it returns.
-        :param concurrency: the maximum number of handlers that run at the same time.
         :param order: which records run one after the other: those with the same "key", those of a "partition", or None.
             "auto" is "key" in a consumer group, and None in a queue.
         :param topic_order: with "strict", a topic's records start only while the topics before it have none.
-        :param into: the class of the values, as for `decode`.
         :param errors: the exceptions that are retried and dead-lettered. Others stop the worker, and are raised.
         :param give_up_on: the exceptions that get no second attempt, besides `GiveUp` and those of decoding. By default
             ValueError, TypeError, LookupError, ArithmeticError and AttributeError, unless `tries` is set.
@@ -241,7 +235,6 @@ class WorkerMethods(LetterMethods):
         :param buffer: the maximum number of unfinished records in a consumer group. Each partition has an equal share.
         :param prefetch: the maximum number of a queue's jobs that are fetched ahead. Each waits for up to a second.
         :param stop_timeout: the maximum seconds that a stop waits for running handlers.
-        :param time_limit: as for `run_jobs`, like `stop`, `timeout`, `around_attempt` and `on_dead_letter`.
         :param context: each "attempt" gets a copy of the caller's context variables, or each "thread" its own.
         :param more: as for `consume`: protocol, assignors, instance, reset … With ``protocol="share"``, it is a queue.
         """
