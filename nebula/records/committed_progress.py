@@ -29,7 +29,7 @@ RETRY_GRACE_MS = 60_000
 """The time for a retry to run and be committed. After it, the record counts as late."""
 
 
-class WorkerProgress(NamedTuple):
+class CommittedProgress(NamedTuple):
     """The facts in a commit that lag needs."""
 
     finished: int
@@ -83,7 +83,7 @@ def count_within(ranges: Iterable[range], first: Offset, end: Offset) -> int:
     return sum(max(0, min(each.stop, end) - max(each.start, first)) for each in ranges)
 
 
-def progress_of(committed: tuple[Offset, str], start: Offset, end: Offset, now_ms: int) -> WorkerProgress:
+def progress_of(committed: tuple[Offset, str], start: Offset, end: Offset, now_ms: int) -> CommittedProgress:
     """Evaluate a commit for a log that has the offsets from `start` to before `end`."""
     first, finished = max(committed[0], start), finished_of(committed)
     retries = decode_retries(*committed)
@@ -92,6 +92,6 @@ def progress_of(committed: tuple[Offset, str], start: Offset, end: Offset, now_m
     for each in sorted([*finished, *(range(at, at + 1) for at in waiting)], key=lambda each: each.start):
         if next_due in each:
             next_due = each.stop
-    return WorkerProgress(
+    return CommittedProgress(
         count_within(finished, first, end), min(next_due, max(first, end)), min(waiting, default=None)
     )

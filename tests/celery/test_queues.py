@@ -21,9 +21,9 @@ class TaskQueueTests(TransportCase):
         self.declare("q", "x")
         self.declare(RESULTS, **PRIVATE)
         configs, may_create = self.client.configs, self.client._core.cluster.may_create
-        self.assertEqual(configs["celery.q"], {"retention.ms": -1, "nebula.retention.consumed": "true"})
+        self.assertEqual(configs["celery.q"], {"retention.ms": "-1", "nebula.retention.consumed": "true"})
         self.assertEqual(configs["celery._bindings"], {"cleanup.policy": "compact"})
-        self.assertEqual(configs["celery._results"]["retention.ms"], 86_400_000)
+        self.assertEqual(configs["celery._results"]["retention.ms"], "86400000")
         self.assertFalse(may_create("celery.q"))
         self.assertTrue(may_create(schedule_topic("celery.q")))
 

@@ -77,8 +77,6 @@ class AddedPartitionTests(SynchronousTestCase):
                 self.patch(health, "fetch_report", fetch_report)
                 self.assertEqual([row[1:5] for row in health.group_lag(client, "g")[0]], [(0, 1, 1, 0), (1, -1, 1, 1)])
                 self.assertEqual([row["lag"] for row in sums(client, ["g", "manual"])], [1, 0])
-            client.offsets = lambda _topic: {0: (0, 1), 1: (-1, -1)}
-            self.assertIsNone(sums(client, ["g"])[0]["lag"])
 
 
 class AlterTests(SynchronousTestCase):

@@ -123,6 +123,8 @@ class LagTests(GroupCase):
         lags = self.result(self.client.group_lag("g", seconds=True))
         found = [(each.committed, each.lag, round(each.seconds)) for each in lags]
         self.assertEqual(found, [(2, 1, 0), (2, 2, 60), (-1, 3, 60), (-1, 3, 60)])
+        self.always(apis.LIST_OFFSETS, one_partition(errors.NOT_LEADER_OR_FOLLOWER))
+        self.fails(raised.TimedOut, self.client.group_lag("g", timeout=2))
 
     def test_membership_changes_are_no_lag(self):
         """If this failed, a group at the end of a partition that an earlier release moved would seem to lag."""

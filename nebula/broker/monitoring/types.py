@@ -74,14 +74,19 @@ class ReadinessReport(TypedDict):
     """The reasons why the node is not ready; empty if it is."""
 
 
-class Verdict(TypedDict):
-    """The cluster's health, in one sentence."""
+class _VerdictFields(TypedDict):
+    """The fields that every verdict has."""
 
     status: Annotated[VerdictStatus, "`warn` means that the cluster is available but needs attention"]
     text: Annotated[str, "a one-sentence summary"]
     todo: Annotated[str | None, "the recommended action, if any"]
     command: Annotated[str, "a command that shows details"]
-    only_fences: NotRequired[Annotated[bool, "present and true if only what a promotion has left needs attention"]]
+
+
+class Verdict(_VerdictFields, total=False):
+    """The cluster's health, in one sentence."""
+
+    only_fences: Annotated[bool, "present and true if only what a promotion has left needs attention"]
 
 
 class LostPartition(TypedDict):
@@ -148,8 +153,8 @@ class MemberRow(TypedDict):
     epoch: Annotated[int | None, "the member epoch; null in a classic group"]
 
 
-class GroupPartition(TypedDict):
-    """A partition that a group consumes."""
+class _GroupPartitionFields(TypedDict):
+    """The fields that nodes of every release report."""
 
     topic: Annotated[str, "the topic"]
     partition: Annotated[int, "the partition number"]
@@ -158,8 +163,13 @@ class GroupPartition(TypedDict):
     lag: Annotated[int | None, "the lag in unfinished records"]
     seconds: Annotated[float | None, "the age of the oldest unfinished record that does not wait for a retry"]
     member: Annotated[str | None, "the member that it is assigned to"]
-    finished: NotRequired[Annotated[int | None, "the records after the committed offset that are finished"]]
-    retry_offset: NotRequired[Annotated[Offset | None, "a consumer group's first record that waits for a retry"]]
+
+
+class GroupPartition(_GroupPartitionFields, total=False):
+    """A partition that a group consumes."""
+
+    finished: Annotated[int | None, "the records after the committed offset that are finished"]
+    retry_offset: Annotated[Offset | None, "a consumer group's first record that waits for a retry"]
 
 
 class RebalanceRow(TypedDict):
