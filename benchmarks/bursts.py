@@ -7,9 +7,9 @@
     PLAIN      3,000 clients connect within a second, and authenticate as one of 20 users
     SCRAM      the same with SCRAM-SHA-256
 
-Turns are in CPU time; those up to 2 ms are shown as 2 ms. A client fails if it gets an error, loses its connection, or
-is not served within two minutes, and the exit status is then 1. `release` is the Nebula of the interpreter in
-NEBULA_RELEASE_PYTHON.
+Turns are in CPU time; those up to 2 ms are shown as 2 ms. A login that takes 10 s, or loses its connection, is
+repeated. A client fails if it gets an error, loses its connection later, or is not served within two minutes, and the
+exit status is then 1. `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import argparse
 import asyncio
 import hashlib
 import hmac
+import random
 import resource
 import secrets
 import ssl
@@ -28,7 +29,7 @@ from asyncio import sslproto
 from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Awaitable, Iterable
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from functools import cache
 from math import ceil
 from pathlib import Path
@@ -45,6 +46,7 @@ BURSTS = ("commands", "groups", "PLAIN", "SCRAM")
 CONSUMERS, GROUPS, LOGINS, USERS, PARTITIONS = 1000, 1000, 3000, 20, 12
 MECHANISM = "SCRAM-SHA-256"
 TIMEOUT_S, SETTLE_S = 120.0, 6.0
+SETUP_TIMEOUT_S, RECONNECT_BACKOFF_S = 10.0, (0.1, 1.0)
 salted = cache(salt_password)
 
 
@@ -121,14 +123,19 @@ class Bursts:
         await asyncio.sleep(1)
 
     async def _connect(self, number: int, mechanism: str = MECHANISM, delay_s: float = 0.0) -> Connection:
+        """Connect and authenticate. As in Java's clients, only a lost connection and a timeout are retried."""
         await asyncio.sleep(delay_s)
-        streams = await asyncio.open_connection(
-            *self._servers.brokers[0], ssl=self._trust, ssl_handshake_timeout=TIMEOUT_S
-        )
-        self._connections.append(connection := Connection(*streams))
         user = self._users[number % len(self._users)]
-        await connection.log_in(user["user"], user["password"], mechanism)
-        return connection
+        while True:
+            with suppress(OSError, EOFError), ExitStack() as unless_logged_in:
+                async with asyncio.timeout(SETUP_TIMEOUT_S):
+                    connection = Connection(*await asyncio.open_connection(*self._servers.brokers[0], ssl=self._trust))
+                    unless_logged_in.callback(connection.close)
+                    await connection.log_in(user["user"], user["password"], mechanism)
+                unless_logged_in.pop_all()
+                self._connections.append(connection)
+                return connection
+            await asyncio.sleep(random.uniform(*RECONNECT_BACKOFF_S))
 
     async def _measure(self, name: str, clients: Iterable[Awaitable[object]]) -> None:
         began = time.monotonic()

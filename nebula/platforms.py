@@ -251,6 +251,24 @@ _TCP_INFO = struct.Struct("=120xQ16xII")
 """`tcpi_bytes_acked`, `tcpi_notsent_bytes` and `tcpi_min_rtt` of Linux's `struct tcp_info`."""
 
 
+def backlog_length(listener: socket.socket) -> int:
+    """Return the number of connections that wait for `accept`; 0 if the system does not tell."""
+    return _tcp_info_field(listener, 24)  # tcpi_unacked
+
+
+def backlog_seconds(accepted: socket.socket) -> float:
+    """Return for how long a connection that was just accepted has waited; 0 if the system does not tell."""
+    return _tcp_info_field(accepted, 44) / 1000  # tcpi_last_data_sent
+
+
+def _tcp_info_field(sock: socket.socket, offset: int) -> int:
+    try:
+        info = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, offset + 4) if LINUX else b""
+    except OSError:
+        return 0
+    return int.from_bytes(info[offset:], sys.byteorder)
+
+
 def send_progress(sock: socket.socket) -> SendProgress | None:
     """The progress of what was written to a socket. None if it is closed, and on other systems than Linux."""
     if not (LINUX and hasattr(socket, "TCP_INFO")):

@@ -38,7 +38,7 @@ from nebula.broker.process.reactor import weaken_owner_references
 from nebula.broker.process.turns import SocketClass
 from nebula.model import Buffer, DecodeError
 from nebula.native.boundary import Endpoint
-from nebula.platforms import TCP_KEEPIDLE, SendProgress, send_progress
+from nebula.platforms import TCP_KEEPIDLE, SendProgress, backlog_length, backlog_seconds, send_progress
 from nebula.wire.frames import BLOCK, FrameReader
 
 HIGH_WATER = 4 << 20
@@ -523,6 +523,8 @@ class GatherServer(GatherTransport, tcp.Server):
 
     def __init__(self, sock: Any, protocol: Any, client: Any, server: Any, sessionno: Any, reactor: Any) -> None:
         super().__init__(sock, protocol, client, server, sessionno, reactor)  # type: ignore[no-untyped-call]
+        if isinstance(server, GatherPort):
+            server.accepted(sock)
         try:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             for option, value in KEEPALIVE:
@@ -539,6 +541,10 @@ ACCEPT_PAUSE_S = 1.0
 ACCEPTS_PER_EVENT = 8
 """Each takes up to 0.4 ms with TLS. The listening socket then waits behind the handshakes that have begun, so a storm
 of connections waits in the kernel's backlog."""
+MAX_BACKLOG_S, LONG_BACKLOG = 5.0, 64
+"""Connections that have waited for so long in a backlog of that length are closed, and their clients retry. Clients
+give up after 10 s. If the backlog took longer, the node would do nothing but handshakes with those that have left."""
+CLOSED_PER_EVENT = 64
 
 
 class GatherPort(tcp.Port):
@@ -546,11 +552,31 @@ class GatherPort(tcp.Port):
 
     transport = GatherServer
     socket_class = SocketClass.LOGINS
+    log = Logger()
+    _is_behind = False
+    """Whether the first connections of the backlog are to be closed."""
+
+    def accepted(self, sock: socket.socket) -> None:
+        """Check for how long a connection has waited in the backlog."""
+        self._is_behind = backlog_seconds(sock) > MAX_BACKLOG_S and backlog_length(self.socket) >= LONG_BACKLOG
+
+    def _close_oldest(self) -> None:
+        """Close connections until the backlog's wait is halved."""
+        text = "Clients connect to port {port} faster than they can be served. Closing the oldest; their clients retry"
+        FramedProtocol.warnings.warn(self.log, "backlog", text, port=self.getHost().port)
+        for _ in range(CLOSED_PER_EVENT):
+            self._is_behind = False
+            with suppress(OSError), self.socket.accept()[0] as oldest:
+                self._is_behind = backlog_seconds(oldest) > MAX_BACKLOG_S / 2 and backlog_length(self.socket) > 0
+            if not self._is_behind:
+                return
 
     def doRead(self) -> None:
         """Accept connections, and pause if no descriptor is left: the socket stays readable, and Twisted logs each
         attempt.
         """
+        if self._is_behind:
+            return self._close_oldest()
         self.numberAccepts = ACCEPTS_PER_EVENT
         super().doRead()  # type: ignore[no-untyped-call]
         try:

@@ -1,6 +1,7 @@
 """Hot path rule 6: whatever arrives at once, a turn is bounded by time, and nothing is lost or reordered."""
 
 import socket
+import time
 from functools import partial
 from select import EPOLLIN
 from types import SimpleNamespace
@@ -13,15 +14,17 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import wire
 from nebula.broker.components.replicas import ReplicaService
 from nebula.broker.kafka.server import NodeServer
+from nebula.broker.network import transport
 from nebula.broker.network.peer_frames import MessageEncoder
 from nebula.broker.network.peers import PeerProtocol
-from nebula.broker.network.transport import ACCEPTS_PER_EVENT, listen_tcp
+from nebula.broker.network.transport import ACCEPTS_PER_EVENT, FramedProtocol, listen_tcp
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import close_reactor
 from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.levels import NEWEST
 from nebula.model import START, Voter
+from nebula.platforms import backlog_length
 from nebula.raft.messages import Heartbeat
 from tests.support.apis import Api
 
@@ -168,3 +171,21 @@ class SocketTests(SynchronousTestCase):
             self.assertEqual(len(server.connections), turn * ACCEPTS_PER_EVENT)
         server.close_all()
         self.reactor.runUntilCurrent()
+
+    def test_a_long_backlog_loses_its_oldest_connections(self):
+        """If this failed, a storm of logins would never end, because each client leaves before its turn."""
+        self.patch(transport, "MAX_BACKLOG_S", 0.2)
+        self.patch(transport, "LONG_BACKLOG", 4)
+        self.patch(FramedProtocol, "warnings", Mock())
+        server = NodeServer(self.clock, Mock())
+        port = listen_tcp(self.reactor, "127.0.0.1", 0, server)
+        self.addCleanup(port.connectionLost, None)
+        for waiting, served in ((ACCEPTS_PER_EVENT + 3, ACCEPTS_PER_EVENT + 3), (20, ACCEPTS_PER_EVENT), (1, 1)):
+            for _ in range(waiting):
+                self.addCleanup(socket.create_connection(("127.0.0.1", port.getHost().port)).close)
+            time.sleep(0.25)
+            for _ in range(3):
+                self.reactor.doPoll(0)
+            self.assertEqual((len(server.connections), backlog_length(port.socket)), (served, 0))
+            server.close_all()
+            self.reactor.runUntilCurrent()
