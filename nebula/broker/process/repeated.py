@@ -7,6 +7,9 @@ from collections.abc import Callable
 from nebula.broker.process.clock import Clock, Timer
 from nebula.broker.process.turns import should_postpone
 
+RECHECK_S = 0.0001
+"""Seconds between two checks of `must_wait`. With 0, a simulated clock would never reach the end of the wait."""
+
 
 class Repeated:
     """A call that `start` makes, and repeats until `stop`. `pause` returns each interval, in seconds."""
@@ -47,7 +50,10 @@ class Repeated:
         self._timer = self._clock.callLater(pause, self._run)
 
     def _run(self) -> None:
-        if self._must_wait(self._clock.seconds() - self._due) or should_postpone(self._clock, self._due):
+        if self._must_wait(self._clock.seconds() - self._due):
+            self._timer = self._clock.callLater(RECHECK_S, self._run)
+            return
+        if should_postpone(self._clock, self._due):
             self._timer = self._clock.callLater(0, self._run)
             return
         now = self._clock.seconds()
