@@ -37,6 +37,7 @@ FOREIGN = re.compile(
     r"|max\.partition\.fetch\.bytes|partition\.assignment\.strategy|replica\.selector\.class"
     r"|exactly\.once\.source\.support|exactly_once_v2|shop\.public\.orders|wal_level"  # Connect, Streams and Debezium
     r"|airflow_local_settings"  # Airflow
+    r"|fresh_connections|on_commit|patch_all"  # the tutorial's Django application, and gevent
     r"|socket\.(connection\.setup\.)?timeout\.ms|retry\.backoff\.ms"  # librdkafka and Java
     r"|--loads|--systems"  # benchmarks/traffic.py
     r"|check_durable|id_1|read_csv"  # a function of the tests, a column and a function of DuckDB
