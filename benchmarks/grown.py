@@ -3,9 +3,10 @@
     python benchmarks/grown.py [--systems nebula,release,kafka] [--nodes 1,3] [--scale 0.5] [--json FILE]
 
 At scale 1 there are 2,000 partitions, of which 300 are compacted, 1,000 consumers in 300 groups, 200 queue workers, and
-2,000 producers. Each producer sends a record every 10 s, and one in 41 connects anew for each. All clients use TLS and
-SCRAM, and have ACLs. Each node's metrics are scraped every 15 s. The bystander sends 100 records of 1 KiB per second to
-a topic of its own, and reads them. Its latency counts from when a record is due.
+2,000 producers. One producer in 41 connects anew for each record. With `--slowdown 1`, each sends a record every 10 s,
+and consumers fetch, commit and send heartbeats as often as Java's. The default is a third of these rates. All clients
+use TLS and SCRAM, and have ACLs. Each node's metrics are scraped every 15 s. The bystander sends 100 records of 1 KiB
+per second to a topic of its own, and reads them. Its latency counts from when a record is due.
 
     alone      only the bystander
     topics     the topics are created, and a large one of 100 partitions is filled with 500 MB
@@ -13,7 +14,7 @@ a topic of its own, and reads them. Its latency counts from when a record is due
     steady     nothing changes
     changes    once a second, a topic is created or deleted, or a config or an ACL changes
     deletion   the large topic is deleted, and the changes continue
-    restart    a node is stopped in order and started again, until the crowd has no more errors
+    restart    a node is stopped in order and started again, until the crowd has recovered
     grown      steady, changes and deletion together
 
 A backlog's figure is its largest series in any scrape of the phase. Turns are in CPU time; those up to 2 ms are shown
@@ -54,6 +55,8 @@ from nebula.model import NebulaError
 
 FILES_PER_SCALE = 16_000
 """The limit of open files that scale 1 needs: half of a node's files may be connections."""
+MAX_SLOWDOWN = 4
+"""A session of 45 s needs three heartbeats."""
 
 
 def parse_options() -> argparse.Namespace:
@@ -63,6 +66,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--scale", default=1.0, type=float, help="multiplies all sizes; it may be a fraction")
     parser.add_argument("--large-mb", type=int, help="the size of the large topic, instead of 500 times the scale")
     parser.add_argument("--seconds", default=15.0, type=float, help="of each phase (default: 15)")
+    parser.add_argument("--slowdown", default=3.0, type=float, help="of the crowd's rates, 1 to 4 (default: 3)")
     parser.add_argument("--no-turns", action="store_true", help="do not record the turns of the event loops")
     parser.add_argument("--json", type=Path, help="write the figures of all runs to this file")
     options = parser.parse_args()
@@ -71,6 +75,8 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--systems: {', '.join(sorted(unknown))} is not one of {', '.join(SYSTEMS)}")
     if not (0 < options.scale < inf and 1 <= options.seconds < inf) or (options.large_mb or 0) < 0:
         parser.error("--scale must be positive, --seconds at least 1, and --large-mb not negative")
+    if not 1 <= options.slowdown <= MAX_SLOWDOWN:
+        parser.error(f"--slowdown must be from 1 to {MAX_SLOWDOWN}")
     if options.nodes == "3" and any(issubclass(SYSTEMS[name], GrownKafka) for name in systems):
         parser.error("Kafka runs on one node only; use --nodes 1 or --nodes 1,3")
     if (files := round(FILES_PER_SCALE * options.scale)) > resource.getrlimit(resource.RLIMIT_NOFILE)[1]:
@@ -97,7 +103,7 @@ def measure(
             tempfile.TemporaryDirectory(prefix="nebula-grown-") as folder,
             closing(start_servers(system, Path(folder), nodes, not options.no_turns)) as servers,
         ):
-            run = Scenario(servers, program, population, options.seconds).run()
+            run = Scenario(servers, program, population, options.seconds, options.slowdown).run()
     finally:
         os.sync()  # the next run is not to pay for this one's writeback
     summary = summarize(run)

@@ -10,7 +10,7 @@ PREFIX = "app-"
 BYSTANDER, LARGE = "bystander", f"{PREFIX}large"
 PARTITIONS_PER_TOPIC, BYSTANDER_PARTITIONS = 5, 3
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "30000", "min.cleanable.dirty.ratio": "0.01"}
-"""Each compacted partition becomes due about twice a minute."""
+"""Each compacted partition becomes due at most twice a minute."""
 PRODUCER_INTERVAL_S = 10.0
 TRANSIENT_EVERY = 41
 """One in so many producers connects anew for each record. It is prime, so they are spread over all kinds of topics."""
@@ -52,7 +52,7 @@ class Population:
         """The topics: first the compacted ones, and last the queues."""
         return [f"{PREFIX}{number}" for number in range(self.topics)]
 
-    def crowd(self, interval_s: float) -> dict[str, Any]:
+    def crowd(self, interval_s: float, slowdown: float) -> dict[str, Any]:
         """The clients, as `Crowd` in crowd.go reads them."""
         names = self.names()
         partitions = [(name, index) for index in range(PARTITIONS_PER_TOPIC) for name in names]
@@ -64,6 +64,7 @@ class Population:
             "consumers": _members(names[: self.groups], self.consumers),
             "workers": _members(names[-self.queues :], self.workers),
             "interval_s": interval_s,
+            "slowdown": slowdown,
         }
 
     def __str__(self) -> str:

@@ -33,9 +33,9 @@ BYSTANDER_RATE = 100
 """Records per second."""
 USAGE_INTERVAL_S, SCRAPE_INTERVAL_S = 0.5, 15.0
 JOIN_TIMEOUT_S = 120.0
-"""How long the crowd may make no progress while it joins, or have errors after the restart."""
-QUIET_S = 3.0
-"""The time without errors after which the crowd has recovered."""
+"""How long the crowd may make no progress while it joins, or need to recover from the restart."""
+RECOVERED_S, RECOVERED_SHARE = 5.0, 0.6
+"""The crowd has recovered when it has had no errors for so long, and this share of its usual rates."""
 FILL_S_PER_MB = 1.0
 BEFORE_RESTART_S = 2.0
 """A pause in which the last records of the previous phase arrive."""
@@ -64,8 +64,11 @@ class Run:
 
 
 class Scenario:
-    def __init__(self, servers: GrownServers, program: str, population: Population, phase_s: float) -> None:
+    def __init__(
+        self, servers: GrownServers, program: str, population: Population, phase_s: float, slowdown: float
+    ) -> None:
         self._servers, self._program, self._population, self._phase_s = servers, program, population, phase_s
+        self._slowdown, self._interval_s = slowdown, slowdown * min(PRODUCER_INTERVAL_S, phase_s)
         self._monitor = UsageMonitor(lambda: servers.pids)
         self._running = ExitStack()
         self._run = Run(usage=self._monitor.samples)
@@ -96,7 +99,7 @@ class Scenario:
             self._create_topics(access)
         self._start_scrapes()
         with self._phase("joining"):
-            crowd = self._start(access, "crowd", self._population.crowd(min(PRODUCER_INTERVAL_S, phase_s)))
+            crowd = self._start(access, "crowd", self._population.crowd(self._interval_s, self._slowdown))
             self._await_crowd(crowd)
             time.sleep(3 * servers.warm_up_s)
         with self._phase("steady"):
@@ -113,6 +116,8 @@ class Scenario:
             self._restart(crowd)
         run.changes = administrator.changes
         run.timings = [Timing(**row) for row in bystander.finish()]
+        if errors := bystander.last_errors():
+            run.failure += f"\nThe bystander's records were refused: {errors}"
         run.crowd = [CrowdCounts(**row) for row in crowd.finish()]
 
     @contextmanager
@@ -153,12 +158,21 @@ class Scenario:
         except (ClusterFailed, TimeoutExpired) as error:
             self._run.failure = f"The restart failed: {error}"
             return
-        began, errors = time.monotonic(), -1
-        while errors < (errors := crowd.counts().errors) or time.monotonic() < began + self._phase_s:
-            if time.monotonic() > began + max(JOIN_TIMEOUT_S, self._phase_s + QUIET_S):
-                self._run.failure = f"The crowd has not recovered from the restart: {crowd.last_errors()}"
+        began, after = time.monotonic(), crowd.counts()
+        while time.monotonic() < began + self._phase_s + JOIN_TIMEOUT_S:
+            time.sleep(RECOVERED_S)
+            before, after = after, crowd.counts()
+            if time.monotonic() >= began + self._phase_s and self._has_recovered(before, after):
                 return
-            time.sleep(QUIET_S)
+        self._run.failure = f"The crowd has not recovered from the restart: {crowd.last_errors()}"
+
+    def _has_recovered(self, before: CrowdCounts, after: CrowdCounts) -> bool:
+        records = RECOVERED_SHARE * self._population.partitions * RECOVERED_S / self._interval_s
+        return (
+            after.errors == before.errors
+            and after.acked - before.acked >= records
+            and after.consumed - before.consumed >= records * self._population.groups / self._population.topics
+        )
 
     def _start_scrapes(self) -> None:
         """Scrape each node at its own times, as Prometheus does."""

@@ -24,7 +24,7 @@ class GrownTests(SynchronousTestCase):
         need("go")
         results = Path(self.mktemp()).resolve()
         with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
-        options = ["--nodes", "3", "--scale", "0.01", "--seconds", "2", "--json", str(results)]
+        options = ["--nodes", "3", "--scale", "0.01", "--seconds", "2", "--slowdown", "1", "--json", str(results)]
         run([*with_caches, sys.executable, SCRIPT, *options], seconds=600)
         [result] = json.loads(results.read_text())
         phases = ["alone", "topics", "joining", "steady", "changes", "deletion", "restart"]
@@ -45,6 +45,7 @@ class GrownTests(SynchronousTestCase):
         """If this failed, a mistyped option would give a traceback after minutes."""
         for options, reason in (
             ("--scale 0", "must be positive"),
+            ("--slowdown 9", "from 1 to 4"),
             ("--scale 1e9", "open files"),
             ("--systems kafka --nodes 3", "one node only"),
             ("--systems nats", "is not one of"),

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"log"
 	"sync"
 	"time"
 
@@ -71,6 +72,8 @@ func (bystander *Bystander) run(stop context.Context, access *Access, output *js
 			defer mutex.Unlock()
 			if err == nil {
 				note(&timing.AckUs, timing.DueUs)
+			} else {
+				log.Print(err)
 			}
 		})
 	}

@@ -24,6 +24,8 @@ type Crowd struct {
 	Producers          []Producer
 	Consumers, Workers []Member
 	Interval           float64 `json:"interval_s"`
+	// Slowdown multiplies the intervals of fetches, heartbeats and commits, which are otherwise those of Java.
+	Slowdown float64
 
 	mutex  sync.Mutex
 	counts Counts
@@ -68,6 +70,8 @@ func (crowd *Crowd) poll(client *kgo.Client) int {
 func (crowd *Crowd) consume(access *Access, member Member, started func()) {
 	ready := sync.OnceFunc(func() { crowd.add(&crowd.counts.Ready, 1) })
 	client := access.connect(kgo.ConsumerGroup(member.Group), kgo.ConsumeTopics(member.Topic),
+		kgo.FetchMaxWait(seconds(0.5*crowd.Slowdown)), kgo.HeartbeatInterval(seconds(3*crowd.Slowdown)),
+		kgo.AutoCommitInterval(seconds(5*crowd.Slowdown)),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
 			if len(assigned) > 0 {
 				ready()
@@ -82,7 +86,8 @@ func (crowd *Crowd) consume(access *Access, member Member, started func()) {
 
 // work accepts each job with its next poll.
 func (crowd *Crowd) work(access *Access, member Member, started func()) {
-	client := access.connect(kgo.ShareGroup(member.Group), kgo.ConsumeTopics(member.Topic))
+	client := access.connect(kgo.ShareGroup(member.Group), kgo.ConsumeTopics(member.Topic),
+		kgo.FetchMaxWait(seconds(0.5*crowd.Slowdown)))
 	client.Ping(context.Background())
 	started()
 	for {

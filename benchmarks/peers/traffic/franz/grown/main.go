@@ -60,9 +60,9 @@ func (access *Access) mechanism() sasl.Mechanism {
 
 // connect returns a client that keeps idle connections and waits for records as long as Java's clients do.
 func (access *Access) connect(options ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(access.Brokers...), kgo.DialTLSConfig(access.tls),
-		kgo.SASL(access.mechanism()), kgo.ConnIdleTimeout(9*time.Minute), kgo.FetchMaxWait(500*time.Millisecond),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.DisableClientMetrics())...)
+	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(access.Brokers...), kgo.DialTLSConfig(access.tls),
+		kgo.SASL(access.mechanism()), kgo.ConnIdleTimeout(9 * time.Minute), kgo.FetchMaxWait(500 * time.Millisecond),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.DisableClientMetrics()}, options...)...)
 	check(err)
 	return client
 }
