@@ -495,6 +495,10 @@ class Ages:
             self._active = base, self.first_ms(len(self._chain.rows) - 1)
         return self._active[1]
 
+    def timestamps_ms(self, rows: Sequence[Segment]) -> list[int]:
+        """The largest timestamp of each segment, without reading a file; -1 for one that has none."""
+        return [row.newest_ms for row in rows]
+
     def newest_ms(self, number: int) -> int:
         """The largest timestamp in the segment.
 

@@ -7,13 +7,14 @@ stored. Retention and compaction add that lag. The timestamps that consumers rea
 from __future__ import annotations
 
 import time
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from nebula.broker.node import NebulaNode
 from nebula.broker.replicas.replica import Replica, ReplicaListener
 from nebula.model import GroupID, Offset
 from nebula.storage.log import Ages
+from nebula.storage.segment import Segment
 
 
 class ClockAdvance(NamedTuple):
@@ -67,6 +68,9 @@ class _AdjustedAges(Ages):
     def first_ms(self, number: int) -> int:
         offset = self._chain.rows[number].base.offset
         return self._advances.by_brokers_clock(self._group, offset, super().first_ms(number))
+
+    def timestamps_ms(self, rows: Sequence[Segment]) -> list[int]:
+        return [self._advances.by_brokers_clock(self._group, row.end.offset - 1, row.newest_ms) for row in rows]
 
     def newest_ms(self, number: int) -> int:
         offset = self._chain.rows[number].end.offset - 1

@@ -139,7 +139,7 @@ def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None, slow_ms: 
     """
     log = replica.log
     segments = log.rows() if rows is None else rows
-    times_ms = [row.newest_ms for row in segments]
+    times_ms = log.ages.timestamps_ms(segments)
     for number in [number for number, time_ms in enumerate(times_ms) if time_ms < 0]:
         newest_ms = log.ages.newest_ms(number)
         times_ms[number] = newest_ms + slow_ms * (newest_ms >= 0)
