@@ -485,7 +485,7 @@ class Restorer:
     def _resume(self, topic: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
         """The end of a partition that is being filled. Its records from `first` on must be those of the backup.
 
-        A change of the partition's members, as after the loss of a disk, takes an offset.
+        Below level 5, a change of the partition's members, as after the loss of a disk, takes an offset.
         The record of that offset is named as missing.
 
         :raises BackupFailed: the partition has other records, or keys that the backup no longer has.

@@ -53,6 +53,7 @@ from nebula.cluster.schedules import is_created_ordinary
 from nebula.cluster.shares.records import TOPIC as SHARE_STATES
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.topics import (
+    INTERNAL,
     BadTopicName,
     PartitionPlacement,
     Topic,
@@ -65,6 +66,7 @@ from nebula.levels import (
     FIRST,
     GROUP_CONFIG_RESET,
     MEMBERS_IN_MARKERS,
+    MOVES_WITHOUT_OFFSETS,
     NEWEST,
     SECOND,
     SHARE_STATES_BY_GROUP,
@@ -214,9 +216,16 @@ class ClusterState:
 
     def changes_members_in_markers(self, group: GroupID) -> bool:
         """Whether the membership changes of a partition go into term markers,
-        where they take no offset (membership rule 4)."""
+        where they take no offset (membership rule 4).
+
+        Those of internal topics do not: their coordinators would load their state again in each term.
+        """
         tp = self.topics.by_group.get(group)
-        return tp is not None and self.finalized(MEMBERS_IN_MARKERS) and self.topics.topics[tp[0]].copies_offsets
+        if tp is None:
+            return False
+        if self.topics.topics[tp[0]].copies_offsets:
+            return self.finalized(MEMBERS_IN_MARKERS)
+        return self.finalized(MOVES_WITHOUT_OFFSETS) and tp[0] not in INTERNAL
 
     def apply(self, command: bytes) -> Result:
         """Apply one committed command and return its result.

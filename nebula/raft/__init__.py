@@ -22,12 +22,12 @@ beside the offsets of records. A `Position` in the log is an end offset and the 
 written offset@term. Positions are compared by term, then offset, which is exactly the paper's "more
 up-to-date" (§5.4.1).
 
-An entry is one batch. A *data batch* of n records covers n offsets. A *membership change* is a control batch and covers
-one offset. A *term marker* is a control batch that covers none: the first entry of every leader, so that a fresh
-topic's first record has offset 0 and elections leave no holes in it. Every term's entries are appended by one leader,
-first its marker, then batches that each move the end; so no two entries of all history end at the same position, and a
-position may stand wherever the paper has (index, term): in the consistency check, the vote, the commit rule. A second
-zero-width entry in one term would break this; there is none.
+An entry is one batch. A *data batch* of n records covers n offsets. A *term marker* is a control batch that covers
+none: the first entry of every term, so that a fresh topic's first record has offset 0 and elections leave no holes in
+it. A *membership change* is part of a term marker, or else a control batch that covers one offset. Every term's entries
+are appended by one leader, first its marker, then batches that each move the end; so no two entries of all history end
+at the same position, and a position may stand wherever the paper has (index, term): in the consistency check, the vote,
+the commit rule. A second zero-width entry in one term would break this; there is none.
 
 Four positions in one log matter. `start` is where it begins. What lay before was deleted; the start record keeps what
 is still needed of it (the terms, the voters in force, the producers, group 0's snapshot). Everything up to `commit` is
@@ -160,14 +160,35 @@ time, even if the second never confirmed that it votes: all majorities of one an
 disk of one of two voters is gone permanently, the shell says so (`continue_without`). The other voter has everything
 that both committed, and goes on alone.
 
-A log that copies another log's offsets has none to spare for a membership change. There the *term marker* carries the
-change. The leader of term t checks the usual conditions, steps down, and campaigns for t+1 at once. If it wins exactly
-that term, its marker names the new members. No other node can have led in between, so its committed marker of t still
-excludes every competing change. If it loses, the change is dropped, and the shell asks again. A leader that is to
-remain the only voter needs no vote but its own, in this one election.
-
 Leadership is handed over by `transfer` (dissertation §3.10). The leader accepts nothing new, brings the target up to
 its own end, and tells it to campaign at once. After an election timeout it gives up and continues leading.
+
+Changes that take no offset
+===========================
+
+A partition's end offset must follow its last record, and a term has room for only one entry without width. So the *term
+marker* carries the change. The leader of term t checks the usual conditions, and stands for *re-election* in t+1 at
+once. If it wins exactly that term, its marker names the new members. No other node can have led in between, so its
+committed marker of t still excludes every competing change. If it loses, the change is dropped, and the shell asks
+again. A leader that is to remain the only voter needs no vote but its own, in this one election.
+
+Such a marker is a term marker in every other respect. It has a position of its own, so it is ordered, matched,
+committed and truncated like any other, and several changes without a record between them are 7@2, 7@3, 7@4. Recovery
+reads the members from it, compaction keeps it, and a start record takes them over. The fast path never sees a change:
+it works within one term, and only after the marker is committed.
+
+The leader does not step down for its re-election, so that no client's request fails:
+
+- It goes on appending entries of term t, of which it is still the only author. It neither sends nor commits them before
+  it has won. So no voter gets ahead of the position in its request for votes, and that position understates its log.
+  To all other nodes, it might as well have appended these entries before it stood.
+- If it wins, it has led without interruption since `Leader.first_term`, and its log was never cut. So the commit of the
+  new marker also commits, unchanged, every entry for which a client waits. Its commit was current throughout, so it
+  keeps serving reads. What its peers have acknowledged stays true, but only positions of t+1 can move the commit.
+- If it hears of another leader or a later term, or has not won after `REELECTION_TIMEOUTS`, it is deposed as usual.
+
+Both forms of a change obey the same conditions, and every node from cluster level 5 on reads both. So the form is each
+leader's own choice: one log may alternate between them, and nodes need not learn of a new level at the same time.
 
 What is not done here
 =====================

@@ -15,6 +15,7 @@ Rules:
    take turns, half a heartbeat apart.
 5. A leader may stand for the next term without pre-votes, to change the members in that term's marker (membership
    rule 4). The planned change belongs to that one election. It alters no membership before the marker is appended.
+   The leader keeps its role meanwhile, so it refuses all other candidates.
 6. A node that does not know where its log ended may have forgotten an acknowledgement. Its vote, also for itself,
    counts toward no majority. It counts only if every voter grants its vote: then no replica has a longer log to wait
    for (durability rule 13).
@@ -236,17 +237,26 @@ class LeaderElector:
         raft.following = None
         self.campaign = Campaign(False, set())
         self._schedule_retry()
+        self.request_votes()
+
+    def request_votes(self) -> None:
+        raft = self._raft
         for voter in raft.members.voters:
             if voter != raft.me:
                 raft.promise(voter, m.Vote(raft.term, raft.end()))
 
     def stand_to_change(self, voters: tuple[Voter, ...], learners: tuple[Voter, ...]) -> None:
-        """Step down and stand for the next term, whose marker is to name these members (rule 5)."""
+        """As the leader, stand for the next term, whose marker is to name these members (rule 5).
+        If it stands already, they replace the planned ones."""
         raft = self._raft
-        raft.become_follower(raft.term, None)
+        assert raft.lead is not None
         mark_rare("a leader stands to change the members")
-        self._planned = PlannedChange(raft.term + 1, voters, learners)
-        self.stand()
+        self._planned = PlannedChange(raft.lead.term + 1, voters, learners)
+        if not raft.lead.is_standing:
+            raft.lead.await_reelection()
+            self.stand()
+        elif self._won():
+            raft.lead_now()
 
     @property
     def planned_change(self) -> PlannedChange | None:

@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 MAX_UNCOMMITTED = 128 << 20
 """Bytes that a leader accepts beyond the commit: a group that lost its majority must not grow (scenario 38).
 A group that commits stays below it, because the node's commit budget and the largest batch are smaller together."""
+REELECTION_TIMEOUTS = 5
+"""Election timeouts for which a leader waits for its re-election. Unlike a heartbeat, it needs two syncs in a row."""
 
 
 class ReadBudget(Protocol):
@@ -30,10 +32,14 @@ class ReadBudget(Protocol):
 
 
 class Leader:
-    """Leader of one term."""
+    """Leader of one term, and of those that follow it by re-election."""
 
     def __init__(self, raft: RaftNode, now: float) -> None:
         self.raft = raft
+        self.first_term = raft.term
+        """No other node has led since this term."""
+        self.term = raft.term
+        """The term of new entries. While this leader stands for re-election, its ballot is one term ahead."""
         self.peers: dict[Voter, Progress] = {}
         self.round = 0
         self.beat_at = now
@@ -58,6 +64,23 @@ class Leader:
         self.peers = {v: p for v, p in self.peers.items() if v in wanted}
         for voter in sorted(wanted - set(self.peers)):
             self.peers[voter] = Progress(raft.end(), raft.now)
+
+    @property
+    def is_standing(self) -> bool:
+        """Whether this leader stands for re-election. Meanwhile it accepts entries, but sends and commits none."""
+        return self.term != self.raft.ballot.term
+
+    def await_reelection(self) -> None:
+        """The requests for votes are about to leave."""
+        self.check_at = self.raft.now + REELECTION_TIMEOUTS * self.raft.settings.election_timeout
+
+    def reelected(self) -> None:
+        """Continue in the next term. Peers that have voted have rejected the appends that were still in flight."""
+        self.term = self.raft.term
+        self.beat_now = True
+        self.check_at = self.raft.now + self.raft.settings.election_timeout
+        for progress in self.peers.values():
+            progress.probe(progress.next)
 
     @property
     def unused(self) -> bool:
@@ -115,7 +138,7 @@ class Leader:
         """A leader that hears no majority steps down (dissertation §6.2)."""
         raft = self.raft
         self.check_at = now + raft.settings.election_timeout
-        if self.reachable() < majority_of(len(raft.members.voters)):
+        if self.is_standing or self.reachable() < majority_of(len(raft.members.voters)):
             mark_rare("check quorum deposes a leader")
             raft.become_follower(raft.term, None)
 
@@ -259,7 +282,7 @@ class Leader:
 
         Then no client that waits for a commit is left without a response.
         """
-        if self.target is not None and self.target in self.peers:
+        if self.target is not None and self.target in self.peers and not self.is_standing:
             end = self.raft.end()
             if self.peers[self.target].match >= end and self.raft.commit >= end:
                 self.raft.promise(self.target, m.TimeoutNow(self.raft.term))
@@ -268,6 +291,8 @@ class Leader:
 
     def send(self, budget: ReadBudget | None = None) -> None:
         """Send the heartbeats that are due, and as many appends as the windows and the `budget` allow."""
+        if self.term != self.raft.ballot.term:
+            return self._send_while_standing()
         if self.beat_now:
             self.beat_now = False
             raft, start, settled = self.raft, self.raft.tail.log.log_start, self.settled
@@ -279,6 +304,18 @@ class Leader:
         for voter, progress in self.peers.items():
             if progress.next < end or progress.is_probe_due:
                 latest = self._feed(voter, progress, end, latest, budget)
+
+    def _send_while_standing(self) -> None:
+        """Keep the voters from campaigning: with heartbeats until the requests for their votes may leave, and then by
+        repeating those."""
+        raft, is_due = self.raft, self.beat_now
+        self.beat_now = self.feed_now = False
+        if is_due and raft.is_settled(raft.term):
+            raft.elector.request_votes()
+        elif is_due:
+            for voter, progress in self.peers.items():
+                commit = min(raft.commit, progress.match)
+                raft.send(voter, m.Heartbeat(self.term, commit, self.round, raft.tail.log.log_start, self.settled))
 
     def _feed(
         self, voter: Voter, progress: Progress, end: Position, latest: m.Append | None, budget: ReadBudget | None

@@ -5,7 +5,8 @@ use it through the protocols of `interface.py`, so they can change its state onl
 Every effect is in the `Ready` that the drain asks for once per reactor turn. No promise leaves before it is on disk.
 
 Each role is an object that exists only while the node has it: `Follower`, `Campaign` (in the elector) while the node
-stands for election, `Leader`. This module has what the roles share: log, ballot, members, commit.
+stands for election, `Leader`. A leader that stands for re-election has the last two. This module has what the roles
+share: log, ballot, members, commit.
 """
 
 from __future__ import annotations
@@ -150,6 +151,11 @@ class RaftNode:
         return self.ballot.term
 
     @property
+    def leader_epoch(self) -> Term:
+        """The term as clients and other nodes learn it. A leader's changes only once it has been re-elected."""
+        return self.ballot.term if self.lead is None else self.lead.term
+
+    @property
     def voters(self) -> tuple[Voter, ...]:
         return self.members.voters
 
@@ -176,20 +182,18 @@ class RaftNode:
 
     @property
     def serving(self) -> bool:
-        """Whether this node leads, and its term marker is committed *and applied*.
+        """Whether this node leads, and its first term marker is committed *and applied*.
 
         Until then its state may lack what an earlier leader promised (durability rule 6,
         elected is not ready; etcd #7331).
         """
-        return self.lead is not None and self.commit.term == self.term and self.applied_end.term == self.term
+        lead = self.lead
+        return lead is not None and self.commit.term >= lead.first_term and self.applied_end.term >= lead.first_term
 
     @property
     def changing_in_marker(self) -> bool:
-        """Whether this node stands to change the members, or leads with such a change in a marker that is
-        not committed yet."""
-        if self.lead is None:
-            return self.elector.planned_change is not None
-        return self.commit.term < self.term == self.members.since.term
+        """Whether this leader stands for re-election, to change the members."""
+        return self.lead is not None and self.lead.is_standing
 
     @property
     def is_ballot_stored(self) -> bool:
@@ -235,8 +239,8 @@ class RaftNode:
         if self.lead.uncommitted > self.lead.max_uncommitted and kind == DATA:  # a change of members may be what helps
             raise Overloaded(f"{self.lead.uncommitted} bytes are waiting for a quorum")
         before = self.tail.end()
-        stamp(buf, before.offset, self.term)
-        end = Position(self.term, before.offset + width)
+        stamp(buf, before.offset, self.lead.term)
+        end = Position(self.lead.term, before.offset + width)
         self.lead.track_uncommitted(end, len(buf))
         self.add(Entry(end, buf, kind, followed))
         return end
@@ -254,14 +258,15 @@ class RaftNode:
         A new voter must have caught up. That keeps the group available; safety does not depend on it (§4.2.1).
 
         :param in_marker: take no offset (membership rule 4). This node stands for the next term, and the result is the
-            position of that term's marker. The change is dropped if the node loses that election.
+            earliest position of that term's marker. The change is dropped if the node loses that election.
         :param caught_up_at: the position that a new voter must have on disk; by default the commit.
         :raises NotLeading, ChangeRefused: not now, or more than one voter at a time.
         """
-        reverts_marker = self.lead is not None and self.changing_in_marker and self._reverts_to_one_voter(voters)
-        if not self.serving and not reverts_marker:
+        if not self.serving:
             raise NotLeading("the membership can be changed only by a leader whose term marker is committed")
         if self.members.since > self.commit and not self._reverts_to_one_voter(voters):
+            raise ChangeRefused("a membership change is in progress")
+        if self.changing_in_marker and not (in_marker and voters == (self.me,)):  # that one needs no other vote
             raise ChangeRefused("a membership change is in progress")
         if len(set(voters) ^ set(self.voters)) > 1 or not voters:
             raise ChangeRefused("only one voter can be changed at a time")
@@ -290,8 +295,6 @@ class RaftNode:
         and that it added no other voter. With `in_marker` the change takes no offset.
         """
         if self.lead is None and set(self.voters) == {self.me, lost}:
-            if self.changing_in_marker:
-                self.become_follower(self.term, None)  # the planned change still counts on the lost voter
             self._alone_in_marker = in_marker
             self.members.continue_alone(self.me)
             self.elector.pre_vote_soon()
@@ -379,7 +382,8 @@ class RaftNode:
     def follow(self, leader: Voter, term: Term, commit: Position, start: Offset) -> None:
         """Apply the state that the leader reports for many groups in one message.
         Unlike a heartbeat, it gets no reply."""
-        if term < self.term or term - self.term > MAX_TERM_JUMP or (term == self.term and self.lead is not None):
+        leads_term = self.lead is not None and self.lead.term == term
+        if term < self.term or term - self.term > MAX_TERM_JUMP or leads_term:
             return
         if term > self.term:
             self.become_follower(term, leader)
@@ -560,14 +564,17 @@ class RaftNode:
             self._end_quarantine_if_repaired()
 
     def lead_now(self) -> None:
-        """This node was elected."""
+        """This node was elected, or re-elected."""
         # Durability rules 2, 4 and 5: its own vote is on disk, its log is whole, and its disk is that of a voter.
         if self._durable != Ballot(self.term, self.me) or not self.elector.eligible:
             raise InvariantBroken(f"group {self.group}: {self.me} was elected in term {self.term}, but may not lead")
         change = self.elector.planned_change
         self.elector.campaign = None
         self.bound_quarantine(self.commit)
-        self.lead = Leader(self, self.now)
+        if self.lead is None:
+            self.lead = Leader(self, self.now)
+        else:
+            self.lead.reelected()
         end = self.end()
         # The marker covers no offset and is its term's first entry.
         # With it older entries commit without new data (§5.4.2).
@@ -622,7 +629,9 @@ class RaftNode:
     def _accept_leader(self, sender: Voter) -> Follower:
         """`sender` has sent a message that only this term's leader sends: follow it."""
         if self.lead is not None:
-            raise InvariantBroken(f"group {self.group}: two leaders in term {self.term}: {self.me} and {sender}")
+            if not self.lead.is_standing:
+                raise InvariantBroken(f"group {self.group}: two leaders in term {self.term}: {self.me} and {sender}")
+            self.become_follower(self.term, sender)
         following = self.following
         if following is None or following.leader != sender:
             following = self.following = Follower(self, sender)
@@ -652,11 +661,11 @@ class RaftNode:
         self.tail.reset(message.start.position)
 
     def _on_reply(self, sender: Voter, message: m.AppendReply | m.HeartbeatReply) -> None:
-        if self.lead is not None and message.term == self.term:
+        if self.lead is not None and message.term == self.lead.term:
             self.lead.replied(sender, message)
 
     def _on_reject(self, sender: Voter, message: m.AppendReject) -> None:
-        if self.lead is not None and message.term == self.term:
+        if self.lead is not None and message.term == self.lead.term:
             self.lead.rejected(sender, message)
 
 

@@ -1,5 +1,5 @@
-"""Control batches: the term marker, which covers no offset;
-the membership change and a transaction's end, which cover one."""
+"""Control batches: the term marker, which covers no offset and may carry a membership change;
+a membership change of its own and a transaction's end, which cover one."""
 
 from __future__ import annotations
 

@@ -344,15 +344,20 @@ class NodeTests(StateTestCase):
         self.apply(RecordBackup(5))
         self.assertEqual(self.state.last_backup_ms, 5)
 
-    def test_only_copies_change_their_members_in_markers(self):
-        """If this failed, a reassignment would shift a restored topic's offsets,
+    def test_which_groups_change_their_members_in_markers(self):
+        """If this failed, a reassignment would take offsets or reload coordinators,
         or earlier releases would overlook it."""
         self.apply(SetDrained("n2", True))
         self.create("ordinary")
         self.create("copy", {"nebula.restoring": "true"})
-        self.assertEqual([*map(self.state.changes_members_in_markers, (1, 2, 3))], [False, True, False])
-        self.state.level = levels.MEMBERS_IN_MARKERS - 1
-        self.assertFalse(self.state.changes_members_in_markers(2))
+        self.create("__consumer_offsets")
+        for level, expected in (
+            (levels.MOVES_WITHOUT_OFFSETS, [1, 2]),
+            (levels.MOVES_WITHOUT_OFFSETS - 1, [2]),
+            (levels.MEMBERS_IN_MARKERS - 1, []),
+        ):
+            self.state.level = level
+            self.assertEqual([*filter(self.state.changes_members_in_markers, range(5))], expected)
 
     def test_one_replica_of_a_topic_keeps_its_node(self):
         """If this failed, a node that holds only some partitions of a topic would be removed, or lose them."""

@@ -15,7 +15,7 @@ Commands (A, B are nodes; one or more of them where it says ...):
     suspect A ...                       A gets evidence that its leader is gone
     propose A TEXT                      publish at A
     settle                              deliver messages until none are left
-    lead A                              deliver messages until A leads, and no further
+    lead A                              deliver messages until A has won its election, and no further
     tick SECONDS                        let time pass in steps of 0.02 s, delivering all along
     cut A B ... | heal                  nothing passes between A and the others, both ways; end all cuts
     mute A B ...                        lose what A sends to the others, with the messages that are under way
@@ -27,7 +27,7 @@ Commands (A, B are nodes; one or more of them where it says ...):
     sleep A | wake A                    pause A's process, while its messages wait; continue it
     transfer A B                        A hands its leadership to B
     change A voters B ... [learners C ...]
-    markers                             from now on, changes go into term markers
+    markers [A ...]                     from now on, changes go into term markers; or only those of these nodes
     outlive A B                         A continues without B, whose disk is gone
     compact A                           A's log begins at its commit
     watch | hush                        show messages; stop showing them
@@ -259,7 +259,8 @@ class Script:
         self.watching = False
         self.untimed = False
         self.ignored: tuple[str, ...] = ()
-        self.in_markers = False
+        self.in_markers: set[str] = set()
+        """The nodes that put changes into term markers; "*" stands for all."""
         self.lines: list[str] = []
 
     def say(self, line: str) -> None:
@@ -346,7 +347,8 @@ class Script:
                     awake = True
 
     def do_lead(self, name: str) -> None:
-        while self.mail and self.members[name].up.lead is None:
+        raft = self.members[name].up
+        while self.mail and (raft.lead is None or raft.lead.is_standing):
             self.deliver()
 
     def do_tick(self, seconds: str) -> None:
@@ -418,13 +420,16 @@ class Script:
         self.members[name].up.transfer(voter(target))
 
     def do_change(self, name: str, _voters: str, *words: str) -> None:
-        self.members[name].up.change(*members_in(words), self.in_markers)
+        self.members[name].up.change(*members_in(words), self._uses_markers(name))
 
-    def do_markers(self) -> None:
-        self.in_markers = True
+    def do_markers(self, *who: str) -> None:
+        self.in_markers.update(who or "*")
+
+    def _uses_markers(self, name: str) -> bool:
+        return not self.in_markers.isdisjoint((name, "*"))
 
     def do_outlive(self, name: str, lost: str) -> None:
-        self.members[name].up.continue_without(voter(lost), self.in_markers)
+        self.members[name].up.continue_without(voter(lost), self._uses_markers(name))
 
     def do_compact(self, name: str) -> None:
         member = self.members[name]

@@ -7,8 +7,9 @@ import random
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, NotLeading, Position
-from nebula.raft import RaftNode
+from nebula.raft import ChangeRefused, RaftNode, progress
 from nebula.raft import messages as m
+from nebula.raft.leader import REELECTION_TIMEOUTS
 from nebula.records.batch import walk
 from tests.raft.script import Script
 from tests.raft.test_paper import N1, N2, N3
@@ -43,7 +44,8 @@ class NextTermTests(SynchronousTestCase):
 
     def test_a_repeated_election_drops_the_change(self) -> None:
         """If this failed, a candidate would keep its change although it cannot know who led the term that it lost."""
-        script = played(*TWO, "cut n1 n2", "change n1 voters n1 n2 learners n3", "heal", "elect n1", "tick 0.2")
+        script = played(*TWO, "cut n1 n2", "change n1 voters n1 n2 learners n3", "tick 5.1")
+        play(script, "heal", "elect n1", "tick 0.2")
         leader = script.members["n1"].up
         self.assertEqual((leader.serving, leader.term, leader.learners), (True, 3, ()))
 
@@ -66,10 +68,19 @@ class StandingAloneTests(SynchronousTestCase):
         """If this failed, a node that dies while it is promoted would stop the partition's only complete replica."""
         script = played(*WITH_LEARNER, "crash n2", "change n1 voters n1 n2", "settle")
         leader = script.members["n1"].up
-        self.assertEqual((leader.voters, leader.serving, leader.changing_in_marker), ((N1, N2), False, True))
-        self.assertRaises(NotLeading, leader.change, (N1, N2), (N3,), True)
+        self.assertEqual((leader.voters, leader.commit), ((N1, N2), Position(2, 1)))
+        self.assertRaises(ChangeRefused, leader.change, (N1, N2), (N3,), True)
         play(script, "change n1 voters n1 learners n2", "settle")
         self.assertEqual((leader.voters, leader.serving, leader.commit), ((N1,), True, Position(4, 1)))
+
+    def test_it_replaces_a_planned_change(self) -> None:
+        """If this failed, a second voter that dies during the next step would stop the partition."""
+        script = played(*TWO, "crash n2", "change n1 voters n1 n2 learners n3", "settle")
+        leader = script.members["n1"].up
+        self.assertRaises(ChangeRefused, leader.change, (N1, N2), (), True)
+        self.assertRaises(ChangeRefused, leader.change, (N1,), (), False)
+        play(script, "change n1 voters n1 learners n2", "settle")
+        self.assertEqual((leader.voters, leader.learners, leader.commit), ((N1,), (N2,), Position(2, 0)))
 
     def test_an_inherited_change_is_not_taken_back(self) -> None:
         """If this failed, a restarted leader would trust its outdated commit,
@@ -84,9 +95,51 @@ class StandingAloneTests(SynchronousTestCase):
         """If this failed, the survivor of two replicas would spend an offset on going on,
         or keep a plan with the lost voter."""
         script = played(*TWO, "propose n1 kept", "settle", "crash n2", "slow n1", "change n1 voters n1 n2 learners n3")
-        play(script, "outlive n1 n2", "sync n1", "tick 0.2", "crash n1", "restart n1", "tick 3")
+        play(script, "tick 5.1", "outlive n1 n2", "sync n1", "tick 0.2", "crash n1", "restart n1", "tick 3")
         left = script.members["n1"].up
         self.assertEqual((left.voters, left.learners, left.serving, left.end().offset), ((N1,), (), True, 1))
+
+
+class ReelectionTests(SynchronousTestCase):
+    """A leader goes on leading while it stands."""
+
+    def setUp(self) -> None:
+        self.script = played("markers", "cluster n1 n2 n3", "elect n1", "tick 0.2")
+        self.leader = self.script.members["n1"].up
+
+    def assert_reelected(self, offset: int) -> None:
+        play(self.script, "tick 0.2")
+        self.assertEqual((self.leader.lead.first_term, self.leader.commit), (1, Position(2, offset)))
+
+    def test_slow_disks(self) -> None:
+        """If this failed, a reassignment would cost a partition with slow disks its leader."""
+        play(self.script, "slow n1", "slow n2", "slow n3", "change n1 voters n1 n2", "tick 2.2", "sync n1", "tick 2.2")
+        play(self.script, "sync n2", "sync n3")
+        self.assert_reelected(0)
+
+    def test_new_records_stay_at_the_leader(self) -> None:
+        """If this failed, a voter could get ahead of the position in the request for its vote, and refuse it."""
+        play(self.script, "slow n2", "slow n3", "change n1 voters n1 n2", "propose n1 waits", "tick 0.2")
+        self.assertEqual([each.up.end().offset for each in self.script.members.values()], [1, 0, 0])
+        play(self.script, "sync n2")
+        self.assert_reelected(1)
+
+    def test_a_full_window(self) -> None:
+        """If this failed, appends that a voter has rejected would count as in flight, and delay the marker."""
+        self.patch(progress, "WINDOW", 1)
+        play(self.script, "propose n1 lost", "mute n1 n2 n3", "heal", "change n1 voters n1 n2", "settle")
+        self.assertEqual(self.leader.commit, Position(2, 1))
+
+    def test_a_transfer_waits(self) -> None:
+        """If this failed, a transfer would drop the change, and fail the requests that wait for it."""
+        play(self.script, "slow n1", "change n1 voters n1 n2", "transfer n1 n2", "tick 0.2", "sync n1", "tick 0.2")
+        heir = self.script.members["n2"].up
+        self.assertEqual((heir.serving, heir.voters), (True, (N1, N2)))
+
+    def test_it_is_given_up(self) -> None:
+        """If this failed, a leader whose disk hangs would keep the others from electing a new one."""
+        play(self.script, "slow n1", "change n1 voters n1 n2", f"tick {REELECTION_TIMEOUTS + 0.1}")
+        self.assertIsNone(self.leader.lead)
 
 
 class LogTests(SynchronousTestCase):

@@ -41,7 +41,7 @@ def membership(cluster: ProcessCluster, name: str, suffix: str) -> tuple[set[Vot
         while len(data) - at >= HEADER_SIZE and data[at + 16] == 2 and at + read_header(data, at).size <= len(data):
             header = read_header(data, at)
             batch = data[at : at + header.size]
-            if header.is_control and not header.is_term_marker and is_voters(batch, header):
+            if is_voters(batch, header):
                 voters, learners = read_voters(batch)
                 found = set(voters), set(learners)
             at += header.size

@@ -57,7 +57,7 @@ class ReplicaMover:
     connect backs off (librdkafka: up to 10 s), and the returned partitions would wait as long.
     """
     _in_marker: Callable[[GroupID], bool] = lambda _group: False
-    """Whether a group's members change in term markers, so that each step is an election (membership rule 4)."""
+    """Whether a group's members change in term markers, so that each step is a re-election (membership rule 4)."""
     _may_take_over: Callable[[Replica, Voter], bool] = lambda _replica, _voter: True
     """Whether a voter is as fit to lead a group as this node."""
 
@@ -98,7 +98,7 @@ class ReplicaMover:
             if group in unsettled and self._take_back(replica):
                 self._busy.add(group)
                 continue
-            if not replica.serving:  # a step's election is in progress, or its leadership is in doubt
+            if not replica.serving or replica.members.changing_in_marker:
                 if group in unsettled or group in self._changed:
                     self._busy.add(group)
                 continue
@@ -119,7 +119,7 @@ class ReplicaMover:
     def _feeds(self, replica: Replica) -> bool:
         """Whether a group counts toward `CATCHING_UP`. A learner that is down receives nothing, and must not block
         the other groups."""
-        return not replica.elected or any(map(self._connected, replica.members.learners))
+        return replica.members.changing_in_marker or any(map(self._connected, replica.members.learners))
 
     def _forget(self) -> None:
         """Forget changes that are committed, and all about groups that are not led here any more."""
@@ -134,11 +134,7 @@ class ReplicaMover:
             self._rest_at = now + REST_S
             due.update(replica.group for replica in self._rounds.some())
         found = (self._replicas.groups.get(group) for group in sorted(due))
-        return [
-            replica
-            for replica in found
-            if replica is not None and (replica.elected or replica.members.changing_in_marker)
-        ]
+        return [replica for replica in found if replica is not None and replica.elected]
 
     def _step(self, replica: Replica, goal: tuple[Voter, ...], followers: frozenset[Voter]) -> bool:
         """Take one step if the group's members differ from the target. Returns whether they differ."""

@@ -105,7 +105,8 @@ class LedSharePartition:
         self._batcher = queue.write_batcher(is_spread=states.locator(key) != key.group)
         self.reader, self.tail = ShareReader(replica), TailReader(replica)
         self.excerpts = excerpts
-        self.term = replica.term
+        self.term = replica.first_led_term
+        """The leader epoch of the stored state."""
         self._states = states
         self._clock = clock
         self._settings = settings
@@ -140,8 +141,8 @@ class LedSharePartition:
 
     @property
     def alive(self) -> bool:
-        """Whether this node still leads the partition in the same term."""
-        return not self.ended and self.replica.leads and self.replica.term == self.term
+        """Whether this node has led the partition ever since this object was created."""
+        return not self.ended and self.replica.first_led_term == self.term >= 0
 
     @property
     def is_quiescent(self) -> bool:

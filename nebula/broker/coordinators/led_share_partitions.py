@@ -141,7 +141,8 @@ class LedSharePartitions:
             if led is not None:
                 led.end(errors.NOT_LEADER_OR_FOLLOWER)
             outcomes = self._outcomes.setdefault(GroupTopic(key.group, key.topic_id), Counter())
-            earlier = led if led is not None and led.replica is replica and led.term == replica.term else None
+            is_same_leader = led is not None and led.replica is replica and led.term == replica.first_led_term
+            earlier = led if is_same_leader else None
             led = LedSharePartition(
                 key,
                 replica,

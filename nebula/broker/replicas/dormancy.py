@@ -106,11 +106,19 @@ class Dormancy:
             self._greetings.pop(name, None)
             self.election_queue.lost(name)
         if lost:
-            self._replicas.visit(
-                lambda lot: self._doubt(p for p in lot if p.dormant and p.leads and not self._has_majority(p))
-            )
+            self._replicas.visit(self._doubt_leaders)
         for name in back:
             self.greet(name)
+
+    def _doubt_leaders(self, replicas: Iterable[Replica]) -> None:
+        """Doubt the leaders without a majority that check quorum would not depose in time:
+        dormant ones, and those that wait for slow disks to re-elect them."""
+        for replica in replicas:
+            is_standing = replica.members.changing_in_marker
+            if replica.leads and (replica.dormant or is_standing) and not self._has_majority(replica):
+                self._doubt([replica])
+                if is_standing:
+                    replica.raft.resume(self._clock(), heard=True)  # check quorum is due in one election timeout
 
     def gave_up(self, replica: Replica) -> None:
         """Notify the group's other members that this node's replica is broken.

@@ -164,7 +164,8 @@ class FastPath:
         drain.fast_path = self
 
     def leadership_lost(self, replica: Replica) -> None:
-        """Take back the requests that wait for a replica that leads no more. Python refuses them."""
+        """Take back the requests that wait for a replica whose term has ended.
+        Python refuses them, unless the replica was re-elected."""
         self.detach(replica)
         if replica.group in self.partitions.led:
             producers, consumers = self._extension.remove_clients(self._handle, replica.group)

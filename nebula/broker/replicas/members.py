@@ -97,15 +97,15 @@ class Members:
         """Record the present commit. Return the latest sample that is `MAX_LAG` old, or else the oldest.
         A caller that knows the commit's `offset` in this term saves a refresh."""
         raft, now, samples = self._raft if offset is None else self._node, self._clock(), self._commits
-        if not raft.serving:
+        if raft.lead is None or not raft.serving:
             return raft.commit
-        timeout = raft.settings.election_timeout
-        if not samples or samples[-1][0] <= now - raft.settings.heartbeat / 2 or samples[-1][1].term != raft.term:
-            samples.append((now, raft.commit if offset is None else Position(raft.term, offset)))
+        timeout, term = raft.settings.election_timeout, raft.commit.term
+        if not samples or samples[-1][0] <= now - raft.settings.heartbeat / 2 or samples[-1][1].term != term:
+            samples.append((now, raft.commit if offset is None else Position(term, offset)))
         while len(samples) > 1 and (
             samples[1][0] <= now - MAX_LAG * timeout
             or samples[0][0] < now - MAX_SAMPLE_AGE * timeout
-            or samples[0][1].term != raft.term
+            or samples[0][1].term < raft.lead.first_term
         ):
             del samples[0]
         return samples[0][1]
@@ -147,9 +147,8 @@ class Members:
 
     @property
     def changing_in_marker(self) -> bool:
-        """Whether this replica is holding the election for a membership change,
-        or waits for the commit of its marker."""
-        return (self._node if self._node.lead is None else self._raft).changing_in_marker  # no refresh of a follower
+        """Whether this leader stands for re-election, to change the members."""
+        return self._node.changing_in_marker
 
     def transfer(self, to: Voter) -> None:
         """Hand leadership to `to` once it has everything; given up after an election timeout."""

@@ -549,21 +549,23 @@ class Replica(ReplicaState):
         self._drain.mark(self)
 
     def _leadership(self) -> None:
-        """Report changes of leader and members, and fail the writes that this replica accepted as leader of
-        an earlier term."""
+        """Report changes of leader and members, and fail the writes that this replica accepted before it lost its
+        leadership."""
         raft = self.raft
-        term = raft.term
-        if self._led_term >= 0 and not (raft.lead is not None and term == self._led_term):
+        term = raft.leader_epoch
+        if self._led_term >= 0 and not (raft.lead is not None and raft.lead.first_term <= self._led_term):
             self._led_term = -1
             self.doubted = False
             self._fail_waiting()
+        elif 0 <= self._led_term < term and self._drain.fast_path is not None:
+            self._drain.fast_path.leadership_lost(self)  # it knows one term, so Python responds to its requests
         if raft.lead is not None:
             self._led_term = term
         if raft.voters is not self._seen_voters:
             self._seen_voters = raft.voters
             self._listener.members_changed(self)
-        if (raft.term, raft.leader) != self._seen_leader:
-            before, self._seen_leader = self._seen_leader, (raft.term, raft.leader)
+        if (term, raft.leader) != self._seen_leader:
+            before, self._seen_leader = self._seen_leader, (term, raft.leader)
             self.led_before = self.led_before or raft.leader is not None
             self._listener.leader_changed(self, before)
             self.wake_readers()

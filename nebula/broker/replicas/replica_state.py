@@ -218,7 +218,14 @@ class ReplicaState:
 
     @property
     def term(self) -> Term:
-        return self._raft.term
+        return self._raft.leader_epoch
+
+    @property
+    def first_led_term(self) -> Term:
+        """The term since which this replica has led without interruption; -1 if it does not lead.
+        Unlike `term`, it stays the same when the members change (membership rule 4)."""
+        lead = self._raft.lead
+        return -1 if lead is None or self.stopped else lead.first_term
 
     @property
     def leader(self) -> Voter | None:
@@ -231,7 +238,7 @@ class ReplicaState:
 
     @property
     def elected(self) -> bool:
-        """Return whether this replica leads, and its own marker is committed and applied."""
+        """Return whether this replica leads, and its first term marker is committed and applied."""
         return self._raft.serving and not self.stopped
 
     # ── without a refresh ─────────────────────────────────────────────────────────────────────────────────────────────

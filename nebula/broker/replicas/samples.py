@@ -21,14 +21,22 @@ class ReplicaSamples(ReplicaListener):
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self._elections: Counter[str] = Counter()
+        self._leaders: dict[str, tuple[Term, Voter]] = {}
+        """Each group's last known term and leader."""
         replicas.listen(self)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
-        if replica.leader is not None:
+        """Count a new leader. One that is re-elected for a membership change is none; a follower cannot see why."""
+        if (leader := replica.leader) is None:
+            return
+        is_reelected = self._leaders.get(replica.name) == (replica.term - 1, leader)
+        self._leaders[replica.name] = replica.term, leader
+        if not is_reelected or replica.first_led_term == replica.term:
             self._elections[replica.name] += 1
 
     def closing(self, replica: Replica) -> None:
         self._elections.pop(replica.name, None)
+        self._leaders.pop(replica.name, None)
 
     def samples(self) -> Iterator[Sample]:
         traffic: dict[str, tuple[Traffic, Traffic]] = defaultdict(lambda: (Traffic(), Traffic()))

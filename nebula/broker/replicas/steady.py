@@ -19,7 +19,6 @@ Rules that must not be broken:
    It also carries compaction progress. It is made within 0.4 s, or up to 4 s if the node leads hundreds of partitions
    with traffic. Followers that serve consumers get the commit at once.
 5. A leader that steps down tells its followers (`resigned`), because its node's heartbeats continue.
-   One that stands again to change the members tells them only if it loses that election.
 6. A follower asks whether its leader still leads (`follows`) if it is awake and hears nothing, and when the leader's
    node is back. A steady leader sends an awake follower `steady`. So a follower that wakes alone deposes nobody.
 7. Once a minute every dormant replica is audited by the same two calls.
@@ -163,6 +162,7 @@ class SteadyGroups(ReplicaListener):
             lead is None
             or lead.target is not None
             or lead.beat_now
+            or lead.is_standing
             or replica.members.learners
             or replica.members.since > raft.commit
         ):
@@ -298,9 +298,6 @@ class SteadyGroups(ReplicaListener):
         for replica, term in resigned.items():
             if replica.leader is not None:
                 continue
-            if replica.members.changing_in_marker and not replica.stopped:
-                self._resigned[replica] = term  # followers that heard of it now would stand against it
-                continue
             for voter in replica.raft.voters:
                 by_voter.setdefault(voter, []).append((replica.group, term))
         by_voter.pop(self._replicas.me, None)
@@ -433,7 +430,7 @@ def _row(replica: Replica, voter: Voter) -> SteadyRow:
     raft = replica.raft
     assert raft.lead is not None
     commit = min(raft.commit, raft.progress(voter))
-    return replica.group, raft.term, commit.term, commit.offset, replica.log.log_start, raft.lead.settled
+    return replica.group, raft.leader_epoch, commit.term, commit.offset, replica.log.log_start, raft.lead.settled
 
 
 def _chunks(rows: Sequence[T]) -> Iterator[Sequence[T]]:

@@ -37,13 +37,13 @@ KEEP_AHEAD_MS = 60_000
 
 
 class ScheduleReader:
-    """Each coroutine raises CorruptLog or OSError if the log cannot be read, and NotLeading once the term is over."""
+    """Each coroutine raises CorruptLog or OSError if the log cannot be read, and NotLeading once it is deposed."""
 
     log = Logger()
 
     def __init__(self, replica: Replica, index: ScheduleIndex, turns: Turns) -> None:
         self._replica, self._index, self._turns = replica, index, turns
-        self._term = replica.term
+        self._term = replica.first_led_term
         self.position: Offset = 0
         """The index has all records before this offset."""
         self._read_until: Offset = 0
@@ -56,7 +56,7 @@ class ScheduleReader:
 
     @property
     def leads(self) -> bool:
-        return self._replica.leads and self._replica.term == self._term
+        return self._replica.first_led_term == self._term >= 0
 
     def _read(self, offset: Offset, max_bytes: int) -> list[Buffer]:
         replica = self._replica

@@ -121,6 +121,12 @@ class MoveStepTests(SynchronousTestCase):
         self.groups[1].serving = False
         self.assertEqual((self.tick("abc"), self.mover.moving), ([], 1))
 
+    def test_a_leader_that_stands_waits(self):
+        """If this failed, a move would be reported as finished while a re-election is about to change the members."""
+        self.lead("abc")
+        self.members.changing_in_marker = True
+        self.assertEqual((self.tick("abc"), self.mover.moving), ([], 1))
+
     def test_a_doubted_leader_of_two_wakes(self):
         """If this failed, an idle leader would not notice that its second voter is silent."""
         self.lead("ab", before="a")

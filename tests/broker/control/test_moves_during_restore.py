@@ -46,7 +46,7 @@ class MoveTests(SynchronousTestCase):
             scene.move(topic, "n3")
             scene.wait(
                 "n1 stands to promote n3",
-                lambda: old.members.learners and old.members.changing_in_marker and not old.leads,
+                lambda: old.members.learners and old.members.changing_in_marker,
             )
             scene.members["n3"].away_s = NEVER
             scene.members["n3"].wipe()

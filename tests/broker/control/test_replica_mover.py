@@ -24,7 +24,11 @@ class GivingBackTests(SynchronousTestCase):
         self.steady = False
         end = Position(1, 5)
         members = SimpleNamespace(
-            voters=(ME, BACK), learners=(), has_caught_up=lambda _voter: True, transfer=self.given.append
+            voters=(ME, BACK),
+            learners=(),
+            changing_in_marker=False,
+            has_caught_up=lambda _voter: True,
+            transfer=self.given.append,
         )
         replica: Any = SimpleNamespace(group=GROUP, members=members, commit=end, serving=True, elected=True)
         replicas: Any = SimpleNamespace(me=ME, groups={GROUP: replica}, crowded=False)
@@ -59,7 +63,11 @@ class WorkTests(SynchronousTestCase):
                 return super().__getitem__(group)
 
         members: Any = SimpleNamespace(
-            voters=(ME,), learners=(), has_caught_up=lambda _voter: True, transfer=lambda _voter: None
+            voters=(ME,),
+            learners=(),
+            changing_in_marker=False,
+            has_caught_up=lambda _voter: True,
+            transfer=lambda _voter: None,
         )
         groups = {
             group: SimpleNamespace(group=group, members=members, serving=True, elected=True, commit=Position(1, 5))
@@ -88,7 +96,7 @@ class ArrivalTests(SynchronousTestCase):
             members.since = Position(1, 6)
             return members.since
 
-        members = SimpleNamespace(voters=(ME, BACK), learners=(), since=START, change=change)
+        members = SimpleNamespace(voters=(ME, BACK), learners=(), changing_in_marker=False, since=START, change=change)
         replica: Any = SimpleNamespace(
             group=GROUP, members=members, commit=Position(1, 5), leads=False, serving=True, elected=True
         )

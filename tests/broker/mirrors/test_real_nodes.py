@@ -81,7 +81,7 @@ class FailureTests(SynchronousTestCase):
         source.kill(leader, signal.SIGKILL)
         follow()
         source.restart(leader)
-        old.move_replicas({TopicPartition("orders", 1): [2]})  # its membership changes take offsets
+        old.move_replicas({TopicPartition("orders", 1): [2]})
         leader = mirror.leader_of("orders", 0)
         mirror.kill(leader, signal.SIGKILL)
         mirror.wipe(leader)

@@ -244,11 +244,42 @@ class LeaderTests(SynchronousTestCase):
         done = self.replica.confirmed()
         self.node.run()
         raft = self.replica.raft
-        raft.change(raft.voters, (), in_marker=True)
+        raft.step_down()
+        raft.elector.stand()
         raft.ballot_persisted(raft.ballot)
         self.hear(N2, m.VoteReply(2, True))
         self.assertTrue(self.replica.leads)
         self.failureResultOf(done, NotLeading)
+
+    def stand_with_records(self):
+        """Append a record before and during a re-election, and return the two requests."""
+        before = append(self.replica, 0)
+        self.node.run()
+        self.replica.members.change(set(self.replica.members.voters), set(), in_marker=True)
+        self.node.run()
+        during = append(self.replica, 1)
+        self.node.run()
+        self.assertEqual((self.replica.term, self.replica.serving), (1, True))
+        return before, during
+
+    def test_requests_outlast_a_reelection(self):
+        """If this failed, each step of a reassignment would make producers repeat, reorder or lose records."""
+        requests, read = self.stand_with_records(), self.replica.confirmed()
+        self.hear(N2, m.VoteReply(2, True))
+        self.hear(N2, m.AppendReply(2, Position(1, 2), 0))
+        for request in (*requests, read):
+            self.assertNoResult(request)
+        self.hear(N2, m.AppendReply(2, Position(2, 2), self.replica.raft.lead.round))
+        self.assertEqual([*map(self.successResultOf, (*requests, read))], [0, 1, None])
+        self.assertEqual((self.replica.term, self.replica.first_led_term, self.replica.high_watermark), (2, 1, 2))
+
+    def test_requests_fail_with_a_lost_reelection(self):
+        """If this failed, the commit of a rival would acknowledge records that it has replaced."""
+        requests = self.stand_with_records()
+        self.hear(N2, m.Heartbeat(2, Position(1, 0), 0, 0, 0))
+        self.assertEqual((self.replica.leader, self.replica.first_led_term), (N2, -1))
+        for request in requests:
+            self.failureResultOf(request, NotLeading)
 
 
 class DurabilityTests(SynchronousTestCase):

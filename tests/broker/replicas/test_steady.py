@@ -18,6 +18,7 @@ from nebula.levels import FOURTH, STEADY_GROUPS
 from nebula.model import DecodeError, NotLeading, Position
 from nebula.raft import Ballot
 from nebula.raft import messages as m
+from nebula.raft.leader import REELECTION_TIMEOUTS
 from nebula.storage import NebulaLog
 from tests.broker.replicas.test_dormancy import HEARTBEAT, TICK, TIMEOUT, VOTERS, Node, World
 from tests.support.tiers import in_tier
@@ -337,10 +338,20 @@ class LeaderFaultTests(SteadyCase):
         self.assertEqual((self.leader.serving, self.second.members.since), (True, Position(term + 1, 3)))
         self.assert_steady_at(3)
 
+    def test_an_only_voter_stays_awake_while_it_stands(self) -> None:
+        """If this failed, a leader would feed its first learner without the timers that repeat a probe."""
+        for voters in (VOTERS[:2], VOTERS[:1]):
+            self.leader.members.change(set(voters), set(), in_marker=True)
+            self.world.run(2 * TICK)
+        self.patch(self.leader, "ballot_persisted", lambda _ballot: None)
+        self.leader.members.change({VOTERS[0]}, {VOTERS[1]}, in_marker=True)
+        self.world.run(TIMEOUT)
+        self.assertEqual((self.leader.members.changing_in_marker, self.leader.dormant), (True, False))
+
     def test_failing_to_change_members(self) -> None:
         """If this failed, steady followers would wait for ever for a leader whose election never ends."""
         self.change_with_a_slow_ballot()
-        self.assertLess(self.seconds_until(self.has_new_leader), 4 * TIMEOUT)
+        self.assertLess(self.seconds_until(self.has_new_leader), (REELECTION_TIMEOUTS + 1) * TIMEOUT)
 
 
 class AuditTests(SteadyCase):

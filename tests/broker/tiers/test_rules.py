@@ -16,6 +16,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.tiers import cache, deleted_topics, service
 from nebula.errors.client import ClientError
+from nebula.levels import NEWEST
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.compaction import filler_batch
@@ -585,6 +586,14 @@ class Moving(TierCase):
 
     def test_a_reassigned_partition(self):
         """Clients would get Raft's membership changes from the bucket, or a new leader would not know the history."""
+        self.check_reassignment(empty_offsets=0)
+
+    def test_changes_that_took_offsets(self):
+        """The same would happen to the logs of earlier releases."""
+        with mock.patch("nebula.cluster.state.MOVES_WITHOUT_OFFSETS", NEWEST + 1):
+            self.check_reassignment(empty_offsets=3)
+
+    def check_reassignment(self, empty_offsets):
         self.fill(8)
         new = next(int(name[1:]) for name in self.scene.members if self.scene.replica(name, TOPIC) is None)
         others = [number for number in range(1, 5) if number not in (new, int(self.leader.name[1:]))]
@@ -599,3 +608,4 @@ class Moving(TierCase):
 
         self.assertEqual(self.do(count()), [9])
         self.assertFalse(any(b"voters" in data for data in self.bucket.objects.values()))
+        self.assertEqual(self.replica.high_watermark, 9 + empty_offsets)

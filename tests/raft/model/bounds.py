@@ -11,7 +11,7 @@ from tests.raft.model.node import Facts, Node
 
 COUNTED = (
     "stand", "campaign", "propose", "change", "transfer", "beat", "probe", "steady", "read", "compact", "reboot",
-    "damage", "slow", "delay", "repeat",
+    "damage", "slow", "delay", "repeat", "markers",
 )  # fmt: skip
 """The commands whose number in a history can be limited. `tests/raft/script.py` explains them."""
 
@@ -24,7 +24,7 @@ class Scenario:
     voters: str = "n1 n2 n3"
     learners: str = ""
     in_markers: bool = False
-    """Whether changes of members go into term markers."""
+    """Whether changes of members go into term markers from the start. Otherwise `markers` begins that at a node."""
     run_bytes: int = 1 << 20
     start: tuple[str, ...] = ("campaign n1",)
     """Commands that lead to the first state. All their messages arrive, except appends to the nodes after a `/`."""
@@ -87,6 +87,8 @@ class Scenario:
             for what, kind in ("ballot", Ballot), ("log", Position):
                 if len(node.unsynced) > 1 and any(isinstance(write, kind) for write in node.unsynced):
                     yield "sync", what
+        if not node.in_markers:
+            yield ("markers",)
         yield ("reboot",)
         yield "damage", str(node.synced), "unknown"
         for link in node.facts().log if self.allows("damage", node) else ():

@@ -88,7 +88,7 @@ class Node:
         self.slow = False
         self.unsynced: list[Ballot | Position] = []
         self.read = None
-        """The term and the heartbeat round of a read."""
+        """The leader's first term and the heartbeat round of a read."""
 
     @property
     def log(self) -> MemoryLog:
@@ -100,14 +100,25 @@ class Node:
         :raises NebulaError: it is refused, or breaks an invariant.
         """
         raft, before = self.raft, SeenState.of(self.raft)
+        lead, end = raft.lead, raft.end()
         getattr(self, f"do_{verb}")(*arguments)
         self._drain()
         check_state(self.raft)
         self._check_members()
         if self.raft is raft:
             check_step(before, raft)
+        if lead is not None and self.raft.lead is lead:
+            self._check_leader(end, verb)
         sent, self.sent = self.sent, []
         return sent
+
+    def _check_leader(self, end_before: Position, verb: str) -> None:
+        """Check a step of a node that has led throughout it. Its clients wait for the positions of their entries."""
+        name, raft = self.raft.me.node, self.raft
+        if end_before >= raft.tail.start() and not raft.tail.contains(end_before):
+            raise InvariantBroken(f"leader append-only: {name} has lost {end_before} (§5.3)")
+        if self.in_markers and verb != "propose" and raft.end().offset != end_before.offset:
+            raise InvariantBroken(f"membership rule 4: a change of {name} takes an offset")
 
     def _check_members(self) -> None:
         name, logged = self.raft.me.node, [voters for _, voters, _ in self.log.configs()]
@@ -143,7 +154,7 @@ class Node:
                 break
         if raft.quarantine is None:
             self.quarantine = None, False
-        if self.read is not None and (raft.lead is None or raft.term != self.read[0]):
+        if self.read is not None and (raft.lead is None or raft.lead.first_term != self.read[0]):
             self.read = None
         # Neither the count of cuts nor the time of the last message may tell two states apart. All timers have expired.
         raft.cuts = 0
@@ -164,7 +175,7 @@ class Node:
         read = "" if self.read is None else "confirmed" if raft.confirmed_round >= self.read[1] else "waiting"
         return Facts(
             raft.me.node,
-            raft.term,
+            raft.leader_epoch,
             raft.lead is not None,
             log.start(),
             links,
@@ -200,6 +211,9 @@ class Node:
     def do_change(self, _voters: str, *words: str) -> None:
         self.raft.change(*members_in(words), self.in_markers, START)  # a new voter may lag by any amount
 
+    def do_markers(self) -> None:
+        self.in_markers = True
+
     def do_transfer(self, target: str) -> None:
         self.raft.transfer(voter(target))
 
@@ -213,7 +227,7 @@ class Node:
         self.sent.append(Envelope(self.raft.me.node, peer, "SteadyCall", make_call(self.raft, voter(peer))))
 
     def do_read(self) -> None:
-        self.read = self.raft.term, self.raft.confirm()
+        self.read = self.raft.lead.first_term, self.raft.confirm()
 
     def do_compact(self) -> None:
         place = self.raft.commit

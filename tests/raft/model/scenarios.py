@@ -84,6 +84,25 @@ MEMBERS = (
                     "sync n1 ballot / n2", "reboot n1"),
              terms=5, counts={"campaign": 3, "change": 1}, memberships=("n1", "n1 n2 n3"),
              goals={"the lost change is in force": _committed_with("n1 n2 n3")}),
+    Scenario(name="records during a re-election", in_markers=True, terms=3,
+             counts={"change": 1, "propose": 2, "campaign": 1}, only={"propose": "n1", "campaign": "n2"},
+             memberships=("n1 n2",),
+             goals={"the marker commits both records": lambda nodes: nodes[0].commit == (2, 2) == nodes[0].log[-1].end,
+                    "a rival wins that term": lambda nodes: nodes[1].leads and nodes[1].term == 2}),
+    Scenario(name="a re-election with power losses", in_markers=True, terms=3,
+             counts={"change": 1, "propose": 1, "slow": 1, "reboot": 1, "campaign": 1},
+             only={"change": "n1", "propose": "n1", "slow": "n1", "reboot": "n1"}, memberships=("n1 n2",),
+             goals={"the next leader inherits the change": lambda nodes:
+                 nodes[1].leads and nodes[1].commit == (3, 1) and nodes[1].voters == ("n1", "n2")}),
+    Scenario(name="reads during a re-election", in_markers=True, ignored=(), terms=2,
+             counts={"change": 1, "read": 1, "campaign": 1}, only={"read": "n1", "campaign": "n2"},
+             memberships=("n1 n2",),
+             goals={"a read in term 2": lambda nodes: nodes[0].read == "confirmed" and nodes[0].term == 2}),
+    Scenario(name="both forms of changes", terms=3, counts={"markers": 1, "change": 2, "campaign": 1},
+             memberships=("n1 n2", "n1", "n2 n3"),
+             goals={"a marker after an entry": lambda nodes: nodes[0].voters == ("n1",) and nodes[0].commit == (2, 1),
+                    "an entry after a marker": lambda nodes: nodes[1].commit == (3, 1)
+                        and nodes[1].log[1].end == (2, 0) and nodes[1].voters == ("n1",)}),
 )
 STEADY = (
     Scenario(name="steady groups", terms=2, counts={"campaign": 1, "propose": 1, "steady": 2},

@@ -64,7 +64,7 @@ from tests.support.mutants.deferred import DEFERRED
 from tests.support.mutants.fitness import FITNESS
 from tests.support.mutants.journal import JOURNAL
 from tests.support.mutants.late_calls import LATE_CALLS
-from tests.support.mutants.markers import MEMBERS_IN_MARKERS
+from tests.support.mutants.markers import MEMBERS_IN_MARKERS, REELECTIONS
 from tests.support.mutants.mutation import Mutant
 from tests.support.mutants.pacing import PACING
 from tests.support.mutants.schedules import SCHEDULES
@@ -118,7 +118,7 @@ ELECTIONS = (
            RaftNode.step, "message.term - self.term > MAX_TERM_JUMP", "False",
            (Test("raft.test_codec.CodecTests.test_a_term_far_ahead"),)),
     Mutant("a sleeping leader that lost its majority sleeps on",
-           Dormancy._presence_changed, "not self._has_majority(p)", "False",
+           Dormancy._doubt_leaders, "not self._has_majority(replica)", "False",
            (Test("broker.replicas.test_dormancy.DormancyTests.test_a_leader_without_majority_wakes"),)),
     Mutant("a leader that hears no majority goes on",
            Leader._check_quorum, "self.reachable() < majority_of(len(raft.members.voters))", "False",
@@ -194,7 +194,7 @@ REPLICATION = (
            ReplicaMover._recorded, "members.since == START", "False",
            (Test("broker.control.test_replica_mover.ArrivalTests"),)),
     Mutant("a new leader serves before it has applied what is committed",
-           RaftNode.serving, " and self.applied_end.term == self.term", "",
+           RaftNode.serving, " and self.applied_end.term >= lead.first_term", "",
            (Test("broker.replicas.test_pauses.ServingTests.test_not_before_it_is_applied"),)),
     Mutant("leadership is handed to a node that lacks records",
            Leader.hand_over, "self.peers[self.target].match >= end and ", "",
@@ -215,7 +215,7 @@ MEMBERS = (
            (Test("raft.test_two_voters.TakenBackTests.test_nobody_else_takes_a_change_back"),
             Model("changes of members"))),
     Mutant("a new leader changes members before its marker is committed",
-           RaftNode.change, "if not self.serving and", "if self.lead is None and",
+           RaftNode.change, "if not self.serving", "if self.lead is None",
            (Test(f"{PAPER}.MembershipTests"), Model("competing changes"))),
     Mutant("a change of members that was cut off stays in force",
            Follower._cut, "raft.members.cut(position)", "pass",
@@ -533,6 +533,7 @@ MUTANTS = (
     *REPLICATION,
     *MEMBERS,
     *MEMBERS_IN_MARKERS,
+    *REELECTIONS,
     *DISK,
     *DAMAGE,
     *JOURNAL,

@@ -31,7 +31,7 @@ class ClusterInvariants:
 
         :raises InvariantBroken: the text says what is wrong.
         """
-        state = raft, raft.ballot, raft.commit, raft.persisted_end, raft.lead
+        state = raft, raft.ballot, raft.commit, raft.persisted_end, raft.lead, raft.leader_epoch
         if state == self._states.get(name):  # nearly always: most events are of other groups
             return False
         self._states[name] = state
@@ -47,14 +47,14 @@ class ClusterInvariants:
         return changed
 
     def _check_leader(self, name: NodeName, raft: RaftNode) -> None:
-        first = self._leaders.setdefault(raft.term, name)
+        term = raft.leader_epoch
+        first = self._leaders.setdefault(term, name)
         if first != name:
-            raise InvariantBroken(f"election safety: term {raft.term} has two leaders, {first} and {name} (§5.2)")
-        newest = raft.term == max(self._leaders)
+            raise InvariantBroken(f"election safety: term {term} has two leaders, {first} and {name} (§5.2)")
+        newest = term == max(self._leaders)
         if newest and not self.deleted and not raft.tail.contains(self._committed):
             raise InvariantBroken(
-                f"leader completeness: {name} leads term {raft.term} without {self._committed}, which was "
-                "committed (§5.4)"
+                f"leader completeness: {name} leads term {term} without {self._committed}, which was committed (§5.4)"
             )
 
 

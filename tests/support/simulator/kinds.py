@@ -47,6 +47,11 @@ from tests.support.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.support.simulator.partition.transacting import CompactedTransactionWorld, TransactionWorld
 from tests.support.simulator.partition.world import World
 
+REELECTED = (
+    "plain", "turmoil", "producers in turmoil", "clients and deletions", "clients and rot", "full disks",
+    "failing disks", "write caching", "compaction", "transactions",
+)  # fmt: skip
+"""The kinds that are also played with frequent changes of members in term markers."""
 ONE_GROUP: dict[str, Callable[[int], World]] = {
     "plain": lambda seed: World(seed, seconds=8.0),
     "turmoil": lambda seed: World(seed, seconds=4.0, turmoil=True),
@@ -71,6 +76,7 @@ ONE_GROUP: dict[str, Callable[[int], World]] = {
     "compacted transactions and rot": lambda seed: CompactedTransactionWorld(seed, rot=True),
     "groups": lambda seed: GroupWorld(seed, seconds=8.0),
     "groups in turmoil": lambda seed: GroupWorld(seed, seconds=8.0, turmoil=True),
+    "re-elections": lambda seed: ONE_GROUP[REELECTED[seed % len(REELECTED)]](seed).reelect_often(),
 }
 """Worlds with a single Raft group.
 Each is played with a group that is always awake, and as "steady KIND" with one that becomes steady."""

@@ -44,13 +44,19 @@ class KafkaBroker:
     """Started by the constructor, ended by `close`."""
 
     def __init__(
-        self, password: str = "", more: Mapping[str, object] | None = None, place: str | None = None, tls: str = ""
+        self,
+        password: str = "",
+        more: Mapping[str, object] | None = None,
+        place: str | None = None,
+        tls: str = "",
+        joins: KafkaBroker | None = None,
     ) -> None:
         """With a password clients can log in at `secured`, and the first user is `admin`.
         `address` stays open to everybody.
 
         `more` are further settings, and `place` is where its folder is made.
         With `tls`, a PEM file with a private key and its certificates, `secured` uses TLS.
+        With `joins`, it is broker 2 of that broker's cluster.
         """
         self.directory = tempfile.mkdtemp(prefix="kafka-", dir=place)
         port, quorum, other, _ = Ports.of(free_base(1))  # the system gives them to no connection before Kafka listens
@@ -63,6 +69,10 @@ class KafkaBroker:
             "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{quorum}",
             "advertised.listeners": f"PLAINTEXT://127.0.0.1:{port}",
         }
+        self.quorum = settings["controller.quorum.voters"]
+        if joins is not None:
+            settings |= {"process.roles": "broker", "node.id": 2, "controller.quorum.voters": joins.quorum}
+            settings["listeners"] = settings["advertised.listeners"]
         words = ["-t", "4L6g3nShT-eMCtK--X86sw"]
         if password:
             login = f",SASL_PLAINTEXT://{self.secured}"

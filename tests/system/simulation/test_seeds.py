@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from tests.support.simulator.kinds import STEADY, WORLDS
+from tests.support.simulator.kinds import REELECTED, STEADY, WORLDS
 from tests.support.simulator.partition.plots import FigureEight, ForgottenVote
 from tests.support.simulator.partition.world import World
 from tests.support.tiers import in_tier
@@ -48,6 +48,11 @@ class SeedTests(SynchronousTestCase):
     def test_corruption_shortly_before_a_power_cut(self) -> None:
         """If this failed, a node might again take corruption for a torn write, and vote without committed records."""
         WORLDS["busy nodes"](191193904).run()
+
+    def test_reelections_hold(self) -> None:
+        """If this failed, a fault during a change of members would lose or repeat a record that waits for it."""
+        for seed in range(2 * len(REELECTED)):
+            WORLDS["re-elections"](seed).run()
 
     def test_steady_groups_hold(self) -> None:
         """If this failed, a group without timers would break a rule, or not recover from a fault,

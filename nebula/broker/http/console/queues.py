@@ -59,7 +59,7 @@ class QueueCounter:
         if led is not None and led.alive and not (led.used_at < 0 and led.is_quiescent):
             return led.machine
         with suppress(ShareRefused):
-            stored = await self._shares.states.read(key, replica.term)
+            stored = await self._shares.states.read(key, replica.first_led_term)
             if stored.start != UNKNOWN:
                 state = SharePartition(stored.start, stored.spans, None, self._clock.seconds(), self._clock.wall_ms())
                 state.trim(replica.log_start)

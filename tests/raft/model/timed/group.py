@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred
@@ -15,6 +15,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.cluster.commands import CreateTopic, RegisterNode
 from nebula.cluster.state import ClusterState
 from nebula.model import InvariantBroken, NotLeading
+from nebula.raft import ChangeRefused
 from nebula.raft import messages as m
 from nebula.storage import NebulaLog
 from tests.broker.replicas.test_dormancy import TICK, TIMEOUT, VOTERS, World
@@ -48,6 +49,7 @@ class TimedGroup:
         self.commit = self.replica("n1").commit
         """The highest commit of any leader."""
         self.in_markers = self.is_moving = False
+        self.refused = 0
         self.goal = VOTERS
         """The voters that the group must end with."""
         self._controller = ClusterState()
@@ -121,6 +123,7 @@ class TimedGroup:
         def failed(failure) -> None:
             failure.trap(NotLeading)
             self.waiting -= 1
+            self.refused += 1
 
         if any(leader.serving for leader in self.leaders):
             self.published += 1
@@ -173,6 +176,14 @@ class TimedGroup:
             leader.members.change(set(VOTERS), set(), in_marker=True)
             self.do_wait()
         leader.ballot_persisted(*ballots)
+
+    def do_change(self) -> None:
+        """Let the leader stand to name the members in a marker, and append one record meanwhile."""
+        self.may_wake = self.in_markers = True
+        for leader in (each for each in self.leaders if each.serving):
+            with suppress(NotLeading, ChangeRefused):
+                leader.members.change(set(VOTERS), set(), in_marker=True)
+        self.do_publish()
 
     def do_shrink(self, changes_in: str) -> None:
         """Leave n1 as the only voter, and make n1 and n2 the goal. Members change in "markers" or in "entries"."""

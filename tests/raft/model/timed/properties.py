@@ -53,6 +53,8 @@ def _of_group(group: TimedGroup) -> Findings:
         yield "durability rule 6: a leader serves reads after it was replaced", NEVER
     if not serving:
         yield "the group has no leader", group.scenario.failover_s
+    if group.refused and not group.faulty:
+        yield "a healthy leader fails a producer's request", NEVER
     if group.waiting:
         yield "a producer gets no response", 2.5 * TIMEOUT
     if group.scenario.level < STEADY_GROUPS and group.world.calls.keys() - {"rest"}:

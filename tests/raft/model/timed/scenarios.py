@@ -64,6 +64,8 @@ TIMED_SCENARIOS = {each.name: each for each in (
         faults=("isolate n2",), length=3),
     TimedScenario(name="moves in markers", start=("publish", "shrink markers", "move"), events=("move", "publish"),
                   faults=("isolate n2", "only_vote n2", "restart n1")),
+    TimedScenario(name="re-elections", events=("change", "publish"), length=3,
+                  faults=("isolate n1", "kill n1", "restart n1", "kill n3", "miss n3")),
     TimedScenario(name="a lost disk of two",
         start=("publish", "shrink markers", "move", "wait", "move", "lose_disk n2"),
                   events=("publish", "move", "wait"), faults=("restart n1",)),

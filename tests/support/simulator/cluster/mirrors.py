@@ -80,7 +80,6 @@ class MirrorWorld(WithSource, WholeWorld):
         self._reuses_epochs = self._loses_tail and self.rng.random() < 0.3
         """Then nothing but the records shows a divergence, so the source does not compact them."""
         self._moved_to: int | None = None
-        self._is_promoted_early = False
         """Whether the promotion was requested before the mirror's cluster had recovered from its faults."""
 
     def run(self) -> str:
@@ -178,7 +177,6 @@ class MirrorWorld(WithSource, WholeWorld):
                     await self._commit_here(self.rng.randint(1, end))
             await self.new.pause(2.0)
         if self.rng.random() < 0.5:
-            self._is_promoted_early = True
             await self.new.promote(self.end - self.clock.now, "losses:events")
 
     async def _commit_here(self, offset: int) -> None:
@@ -218,8 +216,6 @@ class MirrorWorld(WithSource, WholeWorld):
     async def _differing_ranges(self) -> str:
         for topic in ("events", "table"):
             old, new = await self.old.client.offsets(topic), await self.new.client.offsets(topic)
-            if self._is_promoted_early:  # changes of membership take offsets in an ordinary topic
-                new = {number: (start, min(end, old[number][1])) for number, (start, end) in new.items()}
             if old != new:
                 return f"{topic} has the offsets {old} at the source, and {new} here"
         return ""

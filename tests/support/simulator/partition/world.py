@@ -13,10 +13,11 @@ import hashlib
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 
 from nebula.broker.replicas.replica import Replica
-from nebula.model import START, InvariantBroken, NebulaError, Offset, Position, TopicPartition, Voter
-from nebula.raft import RaftNode, RaftSettings
+from nebula.model import START, InvariantBroken, NebulaError, NotLeading, Offset, Position, TopicPartition, Voter
+from nebula.raft import ChangeRefused, RaftNode, RaftSettings
 from nebula.records.batch import read_header, walk
 from nebula.records.record import build_batch
 from tests.support.simulator.clock import SimulatedClock
@@ -171,6 +172,19 @@ class World:
                 self.cuts.add((lonely, other))
                 if self.rng.random() < 0.7:
                     self.cuts.add((other, lonely))
+
+    def reelect_often(self) -> World:
+        """Let the leaders of a world that has not run yet name their members in term markers, again and again."""
+        self.clock.later(0.5, self._reelect)
+        return self
+
+    def _reelect(self) -> None:
+        if self.faults_on:
+            self.clock.later(self.rng.expovariate(5.0), self._reelect)
+        for node in self.nodes.values():
+            if node.up and node.replica is not None and node.replica.serving:
+                with suppress(NotLeading, ChangeRefused):
+                    node.replica.members.change(set(self.voters), set(), in_marker=True)
 
     # ── clients ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
