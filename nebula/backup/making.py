@@ -44,6 +44,7 @@ from nebula.backup.places import BackupBucket, Place
 from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, clusters_in, subtract_spans
 from nebula.backup.transaction_cut import MAX_CUTS, after_committed, topics_with_commits
+from nebula.backup.waiting_retries import check_retries, retries_to_back_up
 from nebula.client.core.administration.admin import Config
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.consuming.starts import start_of
@@ -149,6 +150,7 @@ class BackupWriter:
         self._now = now = now or datetime.now(UTC)
         self._first_pass = first_pass
         self._selection: Collection[str] | None = None
+        self._retry_topics: list[str] = []
         names = store.names()
         self._made, self._now_ms = _next_moment(names, now), int(now.timestamp() * 1000)
         self._chunks = chunks(names)
@@ -191,8 +193,8 @@ class BackupWriter:
     def read_metadata(self, topics: Collection[str] | None = None) -> None:
         """See what there is: groups first, then the ends of the partitions.
 
-        :param topics: these and their schedule topics alone, without users, ACLs, quotas and the cluster's configs;
-            None: everything.
+        :param topics: these, their schedule topics and the retry topics of their queues, without users, ACLs, quotas
+            and the cluster's configs; None: everything.
         :raises BackupFailed: the place holds a backup of another cluster.
         """
         self._read_previous()
@@ -202,7 +204,9 @@ class BackupWriter:
         names = [name for name in self._client.topics(internal=True) if name not in INTERNAL]
         if topics is not None:
             others = self._previous.topics.keys() & names
-            names = list(dict.fromkeys([*topics, *(name for name in names if target_of(name) in topics)]))
+            selected = [*topics, *(name for name in names if target_of(name) in topics)]
+            self._retry_topics = sorted({*retries_to_back_up(self._cluster, topics, names)}.difference(selected))
+            names = list(dict.fromkeys([*selected, *self._retry_topics]))
             if others := others.difference(names):
                 self.notes.append(
                     f"this restore point lacks topics of the previous one, such as {min(others)}. Only `restore --at`"
@@ -223,6 +227,7 @@ class BackupWriter:
         tiered = self._list_tier(found)
         self._schedule_topics = {name for name, (topic, _configs) in found.items() if topic.schedule_target(name)}
         offsets = self._choose_ends(state, partitions)
+        self.notes += check_retries(self._cluster, self.catalog, found, is_whole=topics is None)
         self.notes += dict.fromkeys(doubt for row in self._doubts.values() for doubt in row)
         losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in found.values()) else {}
         side_by_side(lambda tp: self._check_continues(found[tp.topic][0], tp, *offsets[tp]), offsets)
@@ -231,9 +236,9 @@ class BackupWriter:
             topic.doubts.extend([*self._doubts.get(name, ()), *losses.get(name, ())])
             if name in tiered:
                 self._refer_to_tier(name, topic)
-            self.catalog.topics[name] = topic = replace(
-                topic, id=self._folder(name, topic, configs), is_selected=topics is not None
-            )
+            is_selected = topics is not None and name not in self._retry_topics
+            topic = replace(topic, id=self._folder(name, topic, configs), is_selected=is_selected)
+            self.catalog.topics[name] = topic
             read = (tp for tp in partitions[name] if tp not in self._unread)
             self.left += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
         self._outdated.clear()  # these topics have new folders now
@@ -245,7 +250,7 @@ class BackupWriter:
         for _ in range(MAX_CUTS):
             del self.notes[notes:], self.catalog.incomplete[incomplete:]
             before = dict(offsets)
-            state.read_positions(self._selection)
+            state.read_positions(self._selection and [*self._selection, *self._retry_topics])
             reported = len(self.catalog.incomplete)
             offsets |= self._cut_transactions(offsets)
             self._ends_read_at = time.monotonic()

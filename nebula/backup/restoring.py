@@ -35,6 +35,7 @@ from nebula.backup.tier_references import (
     never_uploaded,
     unkept_records,
 )
+from nebula.backup.waiting_retries import retries_to_restore
 from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
@@ -209,6 +210,16 @@ class Restorer:
                 copy = TargetCopy(name, target.id[:ID_DIGITS], schedules.id[:ID_DIGITS], ends)
                 earlier = schedules.configs.get(UNRECONCILED, WAS_MIRRORED)
                 self._unreconciled[wish] = copy.encode() if earlier == WAS_MIRRORED else earlier
+
+    def with_retries(self, wishes: list[TopicToRestore]) -> list[TopicToRestore]:
+        """Add the retry topics of the queues whose positions return with these topics.
+        One that is open in the cluster, with its schedule topic, has newer retries than the backup."""
+        names = retries_to_restore(self._catalog, self._returned(wishes))
+        there = set(self._client.topics(internal=True)) if names else set()
+        lacking = {target_of(name) or name for name in names if name not in there or self._closed.is_closed(name)}
+        named = {name for wish in wishes for name in wish}
+        added = [name for name in names if (target_of(name) or name) in lacking and name not in named]
+        return [*wishes, *(TopicToRestore(name, name) for name in added)]
 
     def check_topics(self, wishes: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.

@@ -232,6 +232,11 @@ def _add_groups(plan: RestorePlan, tier: TierListing, topic: str) -> bool:
     for snapshot in reversed(snapshots):
         for group, configs in snapshot.group_configs.items():
             catalog.group_configs.setdefault(group, dict(configs))
+    if queues := sorted({group for kind, group, _partition in positions if kind == "share"}):
+        plan.notes.append(
+            f"the bucket has no waiting retries, so any jobs of {topic} that waited for one are lost to the groups "
+            f"{', '.join(queues)}. To run them, reset these groups to an earlier time"
+        )
     return bool(positions)
 
 

@@ -255,6 +255,7 @@ def restore(
         restoring = Restorer(ClusterAccess(client), where, catalog, given, is_latest, with_deleted)
         if not topics:
             restoring.missing |= dict.fromkeys(plan.left_out)
+        wishes = restoring.with_retries(wishes)
         if plan.schemas is not None:
             wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
         restoring.compare_defaults(wishes, is_whole=not topics)

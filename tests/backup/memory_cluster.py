@@ -324,6 +324,7 @@ class MemoryCase(TextCase):
         plan = restore_plan(self.place, None, asked=[wish.name for wish in wishes])
         wishes = wishes or [TopicToRestore(name, name) for name in plan.catalog.topics]
         restorer = Restorer(self.new, self.place, plan.catalog, configs, latest=True)
+        wishes = restorer.with_retries(wishes)
         if plan.schemas is not None:
             wishes = restorer.use_uploaded_schemas(plan.schemas, wishes)
         restorer.compare_defaults(wishes, not topics)

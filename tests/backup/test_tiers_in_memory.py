@@ -208,6 +208,7 @@ class RecoveryTests(TieredCase):
             (self.new.committed["g"][T0].offset, self.new.shares["q"][T0].start, self.new.of_groups["q"]),
             (5, 5, {"a": "5"}),
         )
+        self.assertRegex(restore_plan(self.place, None).notes[-1], "no waiting retries.* groups q")
         for path in positions_path("old", self.topic_id, 1), registry_path("old"):
             self.bucket.put(path, b"corrupt")
         plan = restore_plan(self.place, None)

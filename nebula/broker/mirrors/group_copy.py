@@ -42,6 +42,7 @@ from nebula.cluster.shares.records import unpack_spans
 from nebula.errors.words import format_count
 from nebula.levels import CHECKED_MIRRORS, FIRST_POSITIONS, STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, Term, TopicPartition
+from nebula.records.retries import retry_topic
 from nebula.wire.errors import TOPIC_AUTHORIZATION_FAILED
 
 IDLE_STATES = ("Empty", "Dead")
@@ -55,6 +56,7 @@ OBSTACLES: Mapping[str, tuple[ObstacleKind, str]] = {
     "failed": ("offsets", "groups are not up to date"),
 }
 """The obstacle for each `OffsetOutcome` that is a difference."""
+LOST_RETRIES = "queues would lose their waiting retries, unless --topics includes these"
 WAITING = "groups wait for records that are not copied yet"
 SourceOffsets = dict[TopicPartition, CommittedOffset]
 
@@ -192,6 +194,9 @@ class GroupCopy:
                 self._queues[group.name] = states
                 if group.state not in IDLE_STATES:
                     found.add("members", "groups have members at the source", group.name)
+                retries = TopicPartition(retry_topic(group.name), 0)
+                if retries in outcome and retries not in ends:  # by its other positions, these jobs are finished
+                    found.add("topics", LOST_RETRIES, retries.topic)
                 if any(spans is None for _start, spans in states.values()):
                     text = "share groups would repeat the finished jobs after their first unfinished one"
                     found.add("offsets", text, group.name)

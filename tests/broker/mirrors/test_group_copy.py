@@ -351,6 +351,13 @@ class QueueTests(GroupCase):
         self.assertEqual(self.position(), (0, given_up._replace(state=RecordState.AVAILABLE)))
         self.assertIn("will run again here: jobs", self.notes())
 
+    def test_waiting_retries_that_are_not_mirrored(self):
+        """If this failed, a promotion would report success, and the jobs that wait for a retry would never run."""
+        self.set_at_source(1)
+        self.source.queues["jobs"][TopicPartition("retry.jobs", 0)] = 0, b""
+        self.follow(groups=".*")
+        self.assert_obstacles(r"lose their waiting retries.*: retry\.jobs \[topics\]")
+
     def test_jobs_that_were_finished_here_stay_finished(self):
         """If this failed, a mirror would repeat the jobs of workers that have moved here."""
         self.set_at_source(1)

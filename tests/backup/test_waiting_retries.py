@@ -1,0 +1,98 @@
+"""A queue's waiting retries go with its positions, or the backup says that they do not."""
+
+from nebula.backup.catalog import BackupFailed
+from nebula.backup.cluster_access import ShareProgress
+from nebula.backup.making import thin_out
+from nebula.errors.client import NotAuthorised, TimedOut
+from nebula.model import TopicPartition
+from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, MemoryCluster, before
+
+TIER = "quick"
+
+RETRIES, SCHEDULES = TopicPartition("retry.q", 0), "__schedules.retry.q"
+ALL = [SCHEDULES, "retry.q", "t"]
+
+
+class RetryCase(MemoryCase):
+    """The share group "q" has finished the topic "t"."""
+
+    def setUp(self):
+        super().setUp()
+        self.old.shares["q"] = {T0: ShareProgress(4, [])}
+
+    def begin_retries(self):
+        """One retry is due, and none is scheduled."""
+        self.old.create_topic(RETRIES.topic).write("b")
+        self.old.create_topic(SCHEDULES, configs=COMPACTED)
+        self.old.shares["q"][RETRIES] = ShareProgress(0, [])
+
+
+class BackupTests(RetryCase):
+    def test_a_selected_topic_brings_its_retries(self):
+        """If this failed, a restored queue would take the jobs that waited for a retry for finished."""
+        self.begin_retries()
+        self.old.create_topic("other")
+        self.assertEqual(sorted(self.back_up(["t"]).catalog.topics), ALL)
+        self.restore()
+        self.assertEqual((self.new.text("retry.q"), sorted(self.new.shares["q"])), ("b", [RETRIES, T0]))
+        self.assertEqual(list(self.back_up(["other"], notes=["lacks topics"]).catalog.topics), ["other"])
+
+    def test_a_users_topic_of_that_name(self):
+        """If this failed, a backup would copy a topic that was not selected, or fail because of it."""
+        self.old.create_topic(RETRIES.topic)
+        self.assertEqual(list(self.back_up(["t"]).catalog.topics), ["t"])
+
+    def test_the_first_retry_during_a_backup(self):
+        """If this failed, a backup would succeed with a position beyond a job whose retry it lacks."""
+        for topics in (["t"], None):
+            self.setUp()
+            before(self.old, "all_groups", self.begin_retries, times=1)
+            self.back_up(topics, incomplete=["waiting retries of group q"])
+
+    def test_unknown_retries(self):
+        """If this failed, a backup that could not look for retries would seem complete."""
+        before(self.old, "describe_topic", NotAuthorised("no"), lambda name: name == RETRIES.topic)
+        self.back_up(["t"], notes=["not verified: whether retry.q has waiting retries"])
+        before(self.old, "describe_topic", TimedOut("slow"), lambda name: name == RETRIES.topic)
+        self.back_up(["t"], incomplete=["a check for the waiting retries"])
+
+    def test_restore_points_stay_one_series(self):
+        """If this failed, `--keep` would never remove the restore points from before the first retry."""
+        first = self.back_up(["t"]).catalog.made
+        self.begin_retries()
+        self.back_up(["t"])
+        thin_out(self.place, 1)
+        self.assertNotIn(f"catalogs/{first}.json", self.place.names())
+
+
+class RestoreTests(RetryCase):
+    def setUp(self):
+        super().setUp()
+        self.begin_retries()
+        self.back_up()
+        self.new = MemoryCluster("old")
+
+    def test_a_returning_topic_brings_its_retries(self):
+        """If this failed, `restore -t` would set a queue's position, and leave out the jobs that waited."""
+        self.restore("t")
+        self.assertEqual((self.new.topics(internal=True), sorted(self.new.shares["q"])), (ALL, [RETRIES, T0]))
+
+    def test_an_interrupted_restore(self):
+        """If this failed, a rerun would take the closed retry topic for the live one, and leave it closed."""
+        self.restore("t", keep_closed=True)
+        self.restore("t")
+        self.assertEqual([self.new.topic(name).configs.get("nebula.restoring") for name in ALL], [None] * 3)
+
+    def test_live_retries_stay(self):
+        """If this failed, a deleted topic could not return beside its queue's retry topic,
+        or would return without its retries beside another topic of that name."""
+        self.new.create_topic(RETRIES.topic).write("xy")
+        self.assertRaisesRegex(BackupFailed, "already has a topic 'retry.q'", self.restore, "t")  # it is a user's
+        self.new.create_topic(SCHEDULES, configs=COMPACTED)
+        self.restore("t")
+        self.assertEqual((self.new.text("retry.q"), self.new.text()), ("xy", "abcd"))
+
+    def test_no_retries_without_positions(self):
+        """If this failed, a copy of a topic beside the live one would make old jobs run again."""
+        self.restore("t=copy", notes=["not restored with -t"])
+        self.assertEqual(self.new.topics(internal=True), ["copy"])
