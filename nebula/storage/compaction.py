@@ -44,7 +44,7 @@ from nebula.storage.small_files import Cleaning, read_cleaning
 MAX_RANGES = 256
 """A pass announces about this many ranges at most. Each costs a checkpoint, which has a row for every segment."""
 
-Outcome = Callable[[bool], None]
+SuccessCallback = Callable[[bool], None]
 """Called with True when background work is done, and with False if the disk is full or the work was withdrawn.
 After False the callee must not use the log in the same call."""
 
@@ -97,7 +97,7 @@ class Compaction:
         """Whether the background is writing a checkpoint."""
         return self._checkpoints.busy
 
-    def after_checkpoint(self, done: Outcome) -> None:
+    def after_checkpoint(self, done: SuccessCallback) -> None:
         """Call `done` when the checkpoint that is in progress has ended."""
         self._jobs.submit(lambda: None, lambda _error: done(True), lambda: done(False))
 
@@ -129,7 +129,7 @@ class Compaction:
         """Whether these segments may be replaced."""
         return self._announced is not None and self._announced[0] <= old[0].base and old[-1].end <= self._announced[1]
 
-    def announce(self, left: Sequence[Segment], count: int, done: Outcome) -> None:
+    def announce(self, left: Sequence[Segment], count: int, done: SuccessCallback) -> None:
         """Record in the background that the first `count` of the pass's remaining segments are being replaced,
         and in a long log some more. No checkpoint may be in progress."""
         last = left[min(count + len(self._chain.rows) // MAX_RANGES, len(left)) - 1]
@@ -153,12 +153,12 @@ class Compaction:
         with suppress(FileNotFoundError):
             self._files.disk.unlink(self._files.cleaned(base))
 
-    def end(self, clean: Position, done: Outcome) -> None:
+    def end(self, clean: Position, done: SuccessCallback) -> None:
         """End a pass, in the background. No checkpoint may be in progress."""
         self._cleaning = replace(self._cleaning, clean=clean)
         self._write_soon(Cleaning(self._files.generation, clean), done)
 
-    def _write_soon(self, cleaning: Cleaning, done: Outcome) -> None:
+    def _write_soon(self, cleaning: Cleaning, done: SuccessCallback) -> None:
         """Replace the `cleaning` file, after a checkpoint if segments may have been replaced since the last one."""
         disk, path, written = self._files.disk, self._files.layout.cleaning, list[bool]()
         self._announced = None  # if the work fails or is withdrawn, the file has either content

@@ -25,7 +25,7 @@ CHECK_DISK = "Check whether the node's disk is saturated (`nebula_fsync_seconds`
 LARGER_SEGMENTS = "A larger `segment.bytes` needs fewer operations."
 
 
-class Backlog(NamedTuple):
+class BacklogWords(NamedTuple):
     """The words for one kind of background work."""
 
     unit: str
@@ -34,16 +34,16 @@ class Backlog(NamedTuple):
 
 
 BACKLOGS = {
-    "compaction": Backlog(
+    "compaction": BacklogWords(
         "log",
         "compact",
         "Check the node's free disk space and CPU time. Raise `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` "
         "of busy compacted topics, or spread them over more nodes.",
     ),
-    "retention": Backlog("expired segment", "take out of its logs", f"{CHECK_DISK} {LARGER_SEGMENTS}"),
-    "segment_removal": Backlog("segment", "delete from its disk", f"{CHECK_DISK} {LARGER_SEGMENTS}"),
-    "replica_removal": Backlog("replica", "delete from its disk", CHECK_DISK),
-    "small_files": Backlog("small file", "write, such as checkpoints and indexes", CHECK_DISK),
+    "retention": BacklogWords("expired segment", "take out of its logs", f"{CHECK_DISK} {LARGER_SEGMENTS}"),
+    "segment_removal": BacklogWords("segment", "delete from its disk", f"{CHECK_DISK} {LARGER_SEGMENTS}"),
+    "replica_removal": BacklogWords("replica", "delete from its disk", CHECK_DISK),
+    "small_files": BacklogWords("small file", "write, such as checkpoints and indexes", CHECK_DISK),
 }
 
 

@@ -20,7 +20,7 @@ from nebula.levels import TIER_METADATA
 from nebula.model import GroupID, InvalidBatch, Offset, Position
 from nebula.records.entries import StartRecord
 from nebula.storage import CorruptLog
-from nebula.storage.compaction import Outcome
+from nebula.storage.compaction import SuccessCallback
 from nebula.storage.disk import is_full
 
 STEP_BYTES, MIN_RUN_BYTES = 1 << 20, 16 << 10
@@ -118,7 +118,11 @@ class Cleaner(ReplicaListener):
         work.withdraw = withdraw_and_close
 
     def wait(
-        self, replica: Replica, begin: Callable[[Outcome], None], then: Callable[[], None], ended: Callable[[], None]
+        self,
+        replica: Replica,
+        begin: Callable[[SuccessCallback], None],
+        then: Callable[[], None],
+        ended: Callable[[], None],
     ) -> None:
         """Like `work`, for work that the log does in its background. Continue only if that succeeds."""
         work, done = self._occupy(replica, lambda _none: then(), ended)

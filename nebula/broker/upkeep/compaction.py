@@ -40,7 +40,7 @@ from nebula.cluster.config_edits import CLEANER_BACKOFF, in_force
 from nebula.cluster.producers import ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, Offset, TopicPartition
-from nebula.storage.compaction import Outcome
+from nebula.storage.compaction import SuccessCallback
 from nebula.storage.ended_transactions import EndedTransactions
 from nebula.storage.rewriting import MAP_BYTES, KeyMap, RewrittenSegment, make_map, rewrite
 from nebula.storage.segment import Segment
@@ -52,14 +52,14 @@ MAX_RETIRED_AT_ONCE = 8
 """The replaced segments that are deleted in one reactor turn."""
 
 
-class Slot(NamedTuple):
+class PassSlot(NamedTuple):
     """The limits of one of the passes that run at the same time. It takes the first log of the queue that fits."""
 
     max_log_bytes: float
     map_bytes: int
 
 
-SLOTS = (Slot(math.inf, MAP_BYTES), Slot(128 << 20, MAP_BYTES // 4), *[Slot(1 << 20, MAP_BYTES // 16)] * 3)
+SLOTS = (PassSlot(math.inf, MAP_BYTES), PassSlot(128 << 20, MAP_BYTES // 4), *[PassSlot(1 << 20, MAP_BYTES // 16)] * 3)
 """A pass in the second slot takes seconds. One over a tiny log mostly waits for syncs and for the others' steps."""
 
 
@@ -136,7 +136,7 @@ class CompactionPass:
     def _run(self, job: Job[R], then: Callable[[R], None], gives_way: Callable[[], bool] = lambda: False) -> None:
         self._cleaner.work(self._replica, job, then, self._ended, gives_way)
 
-    def _write(self, begin: Callable[[Outcome], None], then: Callable[[], None]) -> None:
+    def _write(self, begin: Callable[[SuccessCallback], None], then: Callable[[], None]) -> None:
         """Let the log write its `cleaning` file, after the checkpoint that may be in progress."""
         if self._compaction.is_checkpointing:
             begin, then = self._compaction.after_checkpoint, partial(self._write, begin, then)
@@ -181,7 +181,7 @@ class CompactionPass:
             return self._run(_call(lambda: None), lambda _none: self._retire(rest))
         return self._next()
 
-    def _end(self, done: Outcome) -> None:
+    def _end(self, done: SuccessCallback) -> None:
         self._replica.producers.state.transactions.aborted.forget(self._keys.end.offset)  # their records are gone
         self._compaction.end(self._keys.end, done)
 
@@ -329,7 +329,7 @@ class CompactionRounds:
         finally:
             del self._passes[number]
 
-    def _next_log(self, slot: Slot) -> TopicPartition | None:
+    def _next_log(self, slot: PassSlot) -> TopicPartition | None:
         """The first log of the queue that a slot can take now. One whose start is being moved keeps its place."""
         for tp in (tp for tp, size in self._queue.items() if size <= slot.max_log_bytes):
             replica = self._replicas.by_name.get(tp)
