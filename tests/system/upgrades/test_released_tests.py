@@ -26,11 +26,7 @@ SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assig
 INTERNAL_JOBS = "it drives the internal classes of a worker; the checkout has the same test for today's"
 READS_POSITIONS = "a reset now reads the group's position first, for which the scripted broker has no response"
 FAILING = {
-    (EIGHTH, "test_admin_requests.RefusalTests.test_refusal_among_accepted_partitions"): READS_POSITIONS,
     (EIGHTH, "test_group_administration.ResetTests"): READS_POSITIONS,
-    (EIGHTH, "test_twisted_services.TransactionAtShutdownTests.test_a_close_ends_the_wait"): (
-        "the test replaces the reactor's timers by calls of the client, which a close now fails"
-    ),
     (EIGHTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (EIGHTH, "test_backlog.BacklogTests"): INTERNAL_JOBS,
     (EIGHTH, "test_job_acknowledgements.ConfirmationTests"): INTERNAL_JOBS,
