@@ -38,7 +38,7 @@ from math import inf
 
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once, at_turn_end
-from nebula.broker.replicas.slow_followers import LedPartition, SlowFollowers
+from nebula.broker.replicas.slow_followers import QuorumReplica, SlowFollowers
 from nebula.model import GroupID, NodeName
 from nebula.native.boundary import NEVER
 
@@ -362,7 +362,7 @@ class CommitBudget:
     """The queues of one node. Most methods pass a connection on to its `BudgetQueue`, which documents them."""
 
     def __init__(
-        self, clock: Clock, find_partition: Callable[[GroupID], LedPartition | None] = lambda _group: None
+        self, clock: Clock, find_partition: Callable[[GroupID], QuorumReplica | None] = lambda _group: None
     ) -> None:
         self._clock = clock
         self.own = BudgetQueue(clock)

@@ -1,6 +1,6 @@
 """SlowFollowers: finds the partitions whose commits wait for a slow follower, while those of others do not.
 
-Partitions with the same `Quorum` share all their bottlenecks: this node's disk and CPU, and the same followers.
+Partitions with the same `CommitQuorum` share all their bottlenecks: this node's disk and CPU, and the same followers.
 So if one quorum commits much later than another, its followers are the cause. The comparison needs no threshold for a
 slow disk or link. It finds nothing where all followers are equally loaded, or where all partitions have one quorum.
 """
@@ -22,7 +22,7 @@ HOLD_S = 30.0
 """A quorum counts as slow for so long after it was last found to be."""
 
 
-class LedPartition(Protocol):
+class QuorumReplica(Protocol):
     """The part of a `Replica` that `SlowFollowers` reads."""
 
     min_durable: int
@@ -31,14 +31,14 @@ class LedPartition(Protocol):
     def raft(self) -> RaftView: ...
 
 
-class Quorum(NamedTuple):
+class CommitQuorum(NamedTuple):
     """The voters of a partition, and how many of them must have a batch before it is acknowledged."""
 
     voters: frozenset[Voter]
     size: int
 
     @classmethod
-    def of(cls, partition: LedPartition) -> Quorum:
+    def of(cls, partition: QuorumReplica) -> CommitQuorum:
         voters = partition.raft.voters
         return cls(frozenset(voters), min(len(voters), max(partition.min_durable, majority_of(len(voters)))))
 
@@ -55,21 +55,21 @@ class _Delay(NamedTuple):
 class SlowFollowers:
     """The quorums of the partitions that one node leads."""
 
-    def __init__(self, find_partition: Callable[[GroupID], LedPartition | None]) -> None:
+    def __init__(self, find_partition: Callable[[GroupID], QuorumReplica | None]) -> None:
         self._find_partition = find_partition
-        self._delays: dict[Quorum, _Delay] = {}
-        self._probed_at: dict[Quorum, float] = {}
-        self.slow: dict[Quorum, tuple[NodeName, float]] = {}
+        self._delays: dict[CommitQuorum, _Delay] = {}
+        self._probed_at: dict[CommitQuorum, float] = {}
+        self.slow: dict[CommitQuorum, tuple[NodeName, float]] = {}
         """The follower that each slow quorum waits for, and until when that holds."""
 
-    def _led(self, group: GroupID | None) -> LedPartition | None:
+    def _led(self, group: GroupID | None) -> QuorumReplica | None:
         partition = self._find_partition(group) if group is not None else None
         return partition if partition is not None and partition.raft.lead is not None else None
 
     def follower_for(self, group: GroupID | None) -> NodeName | None:
         """The slow follower that a partition's commits wait for, if there is one."""
         partition = self._led(group)
-        found = self.slow.get(Quorum.of(partition)) if partition is not None else None
+        found = self.slow.get(CommitQuorum.of(partition)) if partition is not None else None
         return found[0] if found is not None else None
 
     def take_probe(self, group: GroupID | None, queued: Callable[[], Iterable[GroupID | None]], now: float) -> bool:
@@ -79,18 +79,18 @@ class SlowFollowers:
         """
         if (partition := self._led(group)) is None:
             return False
-        quorum = Quorum.of(partition)
+        quorum = CommitQuorum.of(partition)
         if quorum in self._delays or quorum in self._probed_at:
             return False
         self._probed_at[quorum] = now
-        others = {Quorum.of(each) for each in map(self._led, queued()) if each is not None}
+        others = {CommitQuorum.of(each) for each in map(self._led, queued()) if each is not None}
         return bool(others) and quorum not in others
 
     def sample(self, group: GroupID, seconds: float, now: float) -> bool:
         """Record that a batch was just committed after `seconds`. Return whether its quorum is the fastest."""
         if (partition := self._led(group)) is None:
             return False
-        quorum = Quorum.of(partition)
+        quorum = CommitQuorum.of(partition)
         if (before := self._delays.get(quorum)) is not None:
             seconds = (before.seconds + seconds) / 2
         self._delays[quorum] = _Delay(seconds, now, _last_needed(partition))
@@ -114,7 +114,7 @@ class SlowFollowers:
         found = {quorum: each.follower for quorum, each in self._delays.items() if each.seconds > max_s}
         for group, accepted_at in uncommitted:
             if now - accepted_at > max_s and (partition := self._led(group)) is not None:
-                quorum = Quorum.of(partition)
+                quorum = CommitQuorum.of(partition)
                 if quorum not in self._delays or self._delays[quorum].sampled_at < accepted_at:
                     found.setdefault(quorum, _last_needed(partition))
         if fastest in found:  # its samples are outdated, as when this node's own disk has become slow
@@ -125,11 +125,11 @@ class SlowFollowers:
         return len(self.slow) > count
 
 
-def _last_needed(partition: LedPartition) -> NodeName | None:
+def _last_needed(partition: QuorumReplica) -> NodeName | None:
     """The follower that is furthest behind among those that a leader needs for its quorum."""
     lead = partition.raft.lead
     assert lead is not None
     followers = [voter for voter in partition.raft.voters if voter in lead.peers]
     followers.sort(key=lambda voter: lead.peers[voter].match, reverse=True)
-    needed = followers[: Quorum.of(partition).size - 1]
+    needed = followers[: CommitQuorum.of(partition).size - 1]
     return needed[-1].node if needed else None

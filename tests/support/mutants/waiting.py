@@ -6,7 +6,7 @@ from nebula.broker.kafka.apis.produce import ProduceApi
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.replicas.commit_budget import CommitBudget
-from nebula.broker.replicas.slow_followers import Quorum, SlowFollowers
+from nebula.broker.replicas.slow_followers import CommitQuorum, SlowFollowers
 from nebula.raft.election import LeaderElector
 from tests.support.mutants.catchers import Seeds, Test
 from tests.support.mutants.mutation import Mutant
@@ -31,7 +31,7 @@ WAITING = (
            CommitBudget.assign, "self._followers.follower_for(group)", "None",
            (SLOW_FOLLOWERS, Seeds("a slow follower", most=4))),
     Mutant("waiting: a strict partition counts as one that needs a majority",
-           Quorum.of, "partition.min_durable", "1",
+           CommitQuorum.of, "partition.min_durable", "1",
            (SLOW_FOLLOWERS,)),
     Mutant("waiting: a new producer waits behind the bytes of another quorum",
            SlowFollowers.take_probe, "bool(others) and quorum not in others", "False",
