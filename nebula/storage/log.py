@@ -75,10 +75,10 @@ class NebulaLog(Outlined):
         found: Recovery,
         segment_bytes: int,
         background: Background,
-        removals: Removals,
         mark: SyncMark | None,
         level: FinalizedLevel,
         journal: ChainJournal | None,
+        removals: Removals | None = None,
     ) -> None:
         """Open what recovery has found."""
         self.quarantine = found.quarantine
@@ -96,7 +96,7 @@ class NebulaLog(Outlined):
         self._remains = CutOffSegments(files)
         self.snapshots = Snapshots(files.disk, files.layout)
         self._jobs = LogJobs(background)
-        self.obsolete = ObsoleteSegments(removals)
+        self.obsolete = ObsoleteSegments(removals or Removals(background))
         self._truncation: Work | None = None
         self._mark = mark
         self._level = level
@@ -172,7 +172,7 @@ class NebulaLog(Outlined):
         else:
             found.run()
         background, level = background or ImmediateBackground(), level or FinalizedLevel()
-        return cls(files, found, segment_bytes, background, removals or Removals(background), mark, level, journal)
+        return cls(files, found, segment_bytes, background, mark, level, journal, removals)
 
     def close(self, save: bool = True) -> None:
         """Close all files. The last writes are not synced here, but by the group commit.
