@@ -180,8 +180,8 @@ class IOThread:
         the parent runs them.
         """
         self._forked, self._ident = True, None
-        if self._started:
-            for key in list(self.selector.get_map().values()):
+        if self._started and (keys := self.selector.get_map()) is not None:  # None once the thread has ended
+            for key in list(keys.values()):
                 key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
             self._waker.close()
             self.selector.close()

@@ -11,7 +11,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -274,8 +274,9 @@ def _after_fork_in_child() -> None:
     sessions, paused = list(_open), set(_paused)
     _open.clear()
     _paused.clear()
-    for session in sessions:
-        session.leave_to_parent(session in paused)
+    with ExitStack() as leaving:  # a program's callback may raise in one, and the others must not keep their sockets
+        for session in sessions:
+            leaving.callback(session.leave_to_parent, session in paused)
 
 
 # The end.

@@ -2,6 +2,7 @@
 
 import signal
 from types import SimpleNamespace
+from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -11,7 +12,7 @@ from nebula.client.core.client import Consume
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.network import Address
 from nebula.client.core.jobs.source import SourceOptions
-from nebula.client.iothread import GaveUp
+from nebula.client.iothread import GaveUp, IOThread
 from nebula.errors import DeliveryUnknown, MadeBeforeFork, NotAuthorised, TransactionMisuse
 from nebula.wire import errors
 from tests.client.coordinator import Coordinator
@@ -174,6 +175,17 @@ class ExitTests(SynchronousTestCase):
         self.world.call(source.ended())
         session._stopped(signal.SIGTERM, None)
         self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])
+
+    def test_a_fork_beside_a_client_whose_thread_has_ended(self):
+        """If this failed, the child would use the connections of the other clients, and wait for their threads."""
+        thread = IOThread(None, lambda: None)
+        thread.submit(lambda: None)
+        thread.stop()
+        self.assertEqual(thread.leave_to_parent(), [])
+        sessions = [mock.Mock(), mock.Mock(**{"leave_to_parent.side_effect": ValueError}), mock.Mock()]
+        session._open.update(dict.fromkeys(sessions))
+        self.assertRaises(ValueError, session._after_fork_in_child)
+        self.assertEqual([each.leave_to_parent.call_count for each in sessions], [1, 1, 1])
 
     def test_a_fork_without_hooks(self):
         """If this failed, a child of uWSGI would wait for its parent's thread, in a publish or at its exit."""
