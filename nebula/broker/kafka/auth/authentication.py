@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from enum import Enum
 from functools import partial
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cryptography import x509
@@ -91,6 +92,8 @@ class Authenticator(ClusterListener):
         """Whether the first user is being created."""
         self._optional = optional
         self._cluster.listen(self)
+        if optional or authorizer.enabled:
+            import_module("nebula.broker.kafka.auth.scram")  # at the first login, that would stall the event loop
 
     def make_first(self, password: str) -> None:
         """Create the user `admin` if the cluster has no users. Clients that connect meanwhile wait for that."""
