@@ -220,7 +220,7 @@ class RestoreStepTests(FakeClusterCase):
 
     def setUp(self):
         super().setUp()
-        self.restorer = mock.Mock(notes=[], missing={}, check_topics=len)
+        self.restorer = mock.Mock(notes=[], missing={}, check_topics=len, with_retries=list)
         self.new_restorer = self.enterContext(mock.patch.object(restoring, "Restorer", return_value=self.restorer))
         catalog = replace(EMPTY, topics={"a": None, "b": None})
         self.plan = mock.Mock(catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], notes=[], schemas=None)
