@@ -18,7 +18,7 @@ class UnderLoadTests(SynchronousTestCase):
 
     def test_catch_up_over_a_thin_link(self) -> None:
         """If this failed, a slow link would be reported as broken, or would carry appends twice."""
-        WORLDS["catch-up over a thin link"](0).run()
+        WORLDS["catch-up over a thin link"](3).run()
 
     def test_a_bulk_load(self) -> None:
         """If this failed, a bulk load on a slow link or disk would delay other clients or raise alarms."""

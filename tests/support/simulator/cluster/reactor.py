@@ -60,7 +60,7 @@ class SimulatedReactor:
 
     def turn_seconds(self) -> float:
         """The most restless processes often find their turn full, so that work waits for a time slice."""
-        return 2 * TIME_SLICE_S if self.unrest == UNREST[-1] and self._full_turns.random() < 0.1 else 0.0
+        return 2 * TIME_SLICE_S if 0 < self.unrest == UNREST[-1] and self._full_turns.random() < 0.1 else 0.0
 
     def callLater(self, delay: float, call: Callable[..., object], *args: Any, **more: Any) -> SimulatedTimer:
         timer = SimulatedTimer(lambda: call(*args, **more))
