@@ -180,7 +180,7 @@ class RestService(NodeService):
                 "the HTTP port serves records and schemas without authentication, as it did under Nebula 0.2.0. "
                 "Confirm that with --http-data on, or end it with --http-data off"
             )
-        elif not self._cluster.finalized(HTTP_DATA_OPT_IN):
+        elif not self._cluster.finalized(HTTP_DATA_OPT_IN) or 0 < self._identity.founded < HTTP_DATA_OPT_IN:
             self.log.warn(
                 "the HTTP port serves neither records nor schemas, although it did with these settings under "
                 "Nebula 0.2.0. "
