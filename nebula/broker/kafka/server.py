@@ -597,7 +597,8 @@ class ClientProtocol(FramedProtocol):
             return
         self.paused = False
         while self._later and self.open and not self.paused:
-            if self._server.waiting_clients.must_wait():
+            # A granted request must count at once, or the commit budget would grant its space to others too.
+            if not self.account.credit and self._server.waiting_clients.must_wait():
                 self._wait_for_time_slice()
             else:
                 self._take(self._later.popleft())

@@ -112,6 +112,18 @@ class ConnectionTests(SynchronousTestCase):
             (self.transport.producerState, self.transport.socket_class), ("producing", SocketClass.CLIENTS)
         )
 
+    def test_a_granted_request_does_not_wait(self):
+        """If this failed, a full turn would let the commit budget admit all waiting producers at once."""
+        server = NodeServer(self.clock, lambda request, _caller: self.clock.work(request.correlation_id) or {})
+        connection = server.buildProtocol(None)
+        connection.makeConnection(self.transport)
+        connection._hold()
+        connection.dataReceived(b"".join(wire.encode_request(Api.ApiVersions, 0, 7, "c", {})))
+        self.clock.rightNow += 2 * TIME_SLICE_S
+        connection.account.credit = 100
+        connection._budget_granted()
+        self.assertEqual(self.clock.done, [7])
+
     def peer(self, link=None):
         peers = Mock(reactor=self.clock, waiting_connections=SlicedQueue(self.clock), heard={})
         connection = PeerProtocol(peers, link, lambda _sender, group, _message: self.clock.work(group))
