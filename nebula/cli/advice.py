@@ -19,7 +19,7 @@ import click
 from click.core import ParameterSource
 
 from nebula.addresses import text_of
-from nebula.cli import contexts
+from nebula.cli import context_files
 from nebula.cli.output import printable
 
 PARAMETER = "brokers"
@@ -81,14 +81,14 @@ class Invocation:
         if source is ParameterSource.COMMANDLINE:
             return self.given
         if source is ParameterSource.ENVIRONMENT:  # it may have been set for this command alone
-            return self.given if contexts.chosen() else ""
-        return (contexts.chosen() or "") if len(contexts.names()) > 1 else ""
+            return self.given if context_files.chosen() else ""
+        return (context_files.chosen() or "") if len(context_files.names()) > 1 else ""
 
     def cluster(self) -> str:
         """The cluster's context, if it has one, and its addresses."""
         brokers = self.context.params.get(PARAMETER, ()) if self.context is not None else ()
-        name, addresses = self.given or contexts.chosen() or "", ",".join(map(text_of, brokers))
-        return f"{name} ({addresses})" if contexts.good_name(name) else addresses
+        name, addresses = self.given or context_files.chosen() or "", ",".join(map(text_of, brokers))
+        return f"{name} ({addresses})" if context_files.good_name(name) else addresses
 
     def command_words(self, words: list[str]) -> int:
         """How many of these words name a command that accepts -b; 0 if they name none."""

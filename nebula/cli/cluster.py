@@ -14,7 +14,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from nebula.addresses import address_hint, bare_host, text_of
-from nebula.cli import advice, contexts
+from nebula.cli import advice, context_files
 from nebula.text_files import UnclearText, first_line, is_public
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
     name = "HOST:PORT,..."
 
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
-        return [CompletionItem(name) for name in contexts.names(incomplete)]
+        return [CompletionItem(name) for name in context_files.names(incomplete)]
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> list[tuple[str, int]]:
         if ctx is not None and isinstance(param, click.Option) and param.name == advice.PARAMETER:
@@ -61,8 +61,8 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
             named = of_context(str(value).strip(), only=True)
             if named is not None:
                 return named
-            if contexts.good_name(str(value).strip()):
-                there = ", ".join(contexts.names()) or "none yet"
+            if context_files.good_name(str(value).strip()):
+                there = ", ".join(context_files.names()) or "none yet"
                 self.fail(
                     f"{value!r} is not host:port, as in {DEFAULT}, nor the name of a context. Contexts: {there}",
                     param,
@@ -97,7 +97,7 @@ def of_context(name: str, only: bool) -> list[tuple[str, int]] | None:
         raise click.UsageError(f"context {name}: {wrong}")
 
     try:
-        context = contexts.load(name)
+        context = context_files.load(name)
     except ValueError as wrong:
         raise click.UsageError(str(wrong)) from wrong
     if context is None:
@@ -112,7 +112,7 @@ def of_context(name: str, only: bool) -> list[tuple[str, int]] | None:
 
 def usual() -> list[tuple[str, int]]:
     """The cluster of commands that name none: that of the context in use, or the one on this machine."""
-    name = contexts.chosen()
+    name = context_files.chosen()
     return (of_context(name, only=False) if name else None) or USUAL
 
 
@@ -164,7 +164,8 @@ def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
         text = f"{type(error).__name__}: {error}"
         refused = AuthenticationFailed.__name__ in text
         if not (
-            (refused and contexts.take_next(os.environ.get("NEBULA_PASSWORD_FILE", ""))) or _knows_how(brokers, text)
+            (refused and context_files.take_next(os.environ.get("NEBULA_PASSWORD_FILE", "")))
+            or _knows_how(brokers, text)
         ):
             raise
     return _reach(brokers, **settings)
@@ -178,7 +179,7 @@ def _knows_how(brokers: list[tuple[str, int]], text: str) -> bool:
     wanted = any(kind.__name__ in text for kind in (AuthenticationRequired, TLSExpected))
     if not wanted or os.environ.get("NEBULA_CA") or os.environ.get("NEBULA_USER"):
         return False
-    name = contexts.with_node(brokers[0])
+    name = context_files.with_node(brokers[0])
     return name is not None and of_context(name, only=False) is not None
 
 
@@ -223,7 +224,7 @@ def _try_nodes(
 def _ways(given: list[tuple[str, int]]) -> list[tuple[list[tuple[str, int]], str | None]]:
     """Whom to ask in turn, and which cluster that must be; None: any.
     Nothing if there is nobody but the given nodes."""
-    known = contexts.met(given[0])
+    known = context_files.met(given[0])
     others: list[tuple[list[tuple[str, int]], str | None]] = []
     if known is not None and set(known.nodes) - set(given):
         others.append((known.nodes, known.cluster))
@@ -236,7 +237,7 @@ def meet(client: NebulaClient, timeout: float | None = None) -> str | None:
     """Fetch and remember the nodes. Returns the cluster ID. :raises nebula.errors.ClientError: no node responds."""
     nodes, cluster = client.nodes(timeout=timeout), client.cluster_id()
     if cluster:
-        contexts.remember(cluster, [(node.host, node.port) for node in nodes])
+        context_files.remember(cluster, [(node.host, node.port) for node in nodes])
     return cluster
 
 

@@ -13,7 +13,8 @@ from nebula.addresses import text_of
 from nebula.broker.control.securing import secret_path
 from nebula.broker.services.service import NodeService
 from nebula.broker.trust.secret import read_secrets
-from nebula.cli import contexts, login
+from nebula.cli import context_files
+from nebula.cli.commands import login
 from nebula.ports import Ports
 
 
@@ -45,21 +46,21 @@ def _set_aside() -> str:
     """Copy the context `admin`, which belongs to another cluster, to a free name.
     Return that name; empty if there is no context."""
     try:
-        context = contexts.load(contexts.ADMIN)
+        context = context_files.load(context_files.ADMIN)
     except ValueError:
         return ""
     if context is None:
         return ""
-    taken = contexts.names()
-    name = next(name for number in count(1) if (name := f"{contexts.ADMIN}-{number}") not in taken)
+    taken = context_files.names()
+    name = next(name for number in count(1) if (name := f"{context_files.ADMIN}-{number}") not in taken)
 
     def moved(path: str | None, suffix: str) -> str | None:
-        old, new = (os.path.join(contexts.folder(), each + suffix) for each in (contexts.ADMIN, name))
+        old, new = (os.path.join(context_files.folder(), each + suffix) for each in (context_files.ADMIN, name))
         if path != old or not os.path.exists(old):
             return path
         os.replace(old, new)
         return new
 
     ca, password_file = moved(context.ca, ".pem"), moved(context.password_file, ".password")
-    contexts.save(context._replace(name=name, ca=ca, password_file=password_file))
+    context_files.save(context._replace(name=name, ca=ca, password_file=password_file))
     return name

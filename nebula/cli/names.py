@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from nebula.cli import contexts as kept
+from nebula.cli import context_files
 from nebula.cli.cluster import SHORT_TIMEOUT_S, plain, usual
 from nebula.cli.replica_moves import members
 
@@ -38,7 +38,7 @@ either = _of_cluster(lambda client: [*client.topics(), *(each.name for each in c
 
 def contexts(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
     """Completes names of clusters."""
-    return kept.names(begun)
+    return context_files.names(begun)
 
 
 def codes(_context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:

@@ -12,20 +12,10 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import (
-    cluster,
-    doctor,
-    doctor_kafka,
-    groups,
-    health,
-    members,
-    mirror,
-    replica_moves,
-    reports,
-    secret,
-    tier,
-    transactions,
-)
+from nebula.cli import cluster, health, replica_moves, reports
+from nebula.cli.commands import groups, members, mirror, secret, tier, transactions
+from nebula.cli.doctor import command as doctor
+from nebula.cli.doctor import kafka
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
 from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
 from nebula.levels import NEWEST
@@ -195,7 +185,7 @@ class FakeClusterCase(CommandCase):
         self.patch(reports, "socket", SimpleNamespace(create_connection=self._probe))
         for module in (
             doctor,
-            doctor_kafka,
+            kafka,
             groups,
             health,
             members,

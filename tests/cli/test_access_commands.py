@@ -3,7 +3,7 @@
 from unittest import mock
 
 from nebula.broker.trust.token import JoinToken
-from nebula.cli import tokens, users
+from nebula.cli.commands import tokens, users
 from nebula.client import Acl, AclFilter, Quota, User
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.records.schedules import schedule_topic

@@ -4,7 +4,7 @@ import os
 import re
 import sys
 
-from nebula.cli import contexts
+from nebula.cli import context_files
 from nebula.cli.advice import verbatim
 from nebula.errors.client import InvalidRequest
 from tests.cli.fake_cluster import ADDRESS, FakeClusterCase, partition
@@ -27,8 +27,8 @@ class AdviceTests(FakeClusterCase):
 
     def add_contexts(self, *names):
         for name in names:
-            contexts.save(contexts.Context(name, (ADDRESS,)))
-        contexts.choose(names[0])
+            context_files.save(context_files.Context(name, (ADDRESS,)))
+        context_files.choose(names[0])
 
     def test_each_form_of_a_command(self):
         """If this failed, pasted advice would act on the current context, or would be refused."""

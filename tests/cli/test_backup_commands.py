@@ -13,8 +13,8 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import IN_BUCKET, BackupFile, place_at
 from nebula.backup.restoring import Restorer
 from nebula.backup.tier_references import TierListing
-from nebula.cli import backup
 from nebula.cli.bucket_access import is_url
+from nebula.cli.commands import backup
 from nebula.client import NebulaClient
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.testing import Broker

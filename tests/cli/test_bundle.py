@@ -5,7 +5,7 @@ import os
 import zipfile
 from pathlib import Path
 
-from nebula.cli import bundle
+from nebula.cli.doctor import bundle
 from nebula.errors import ConnectionRefused, NotAuthorised
 from nebula.text_files import is_public
 from tests.cli.apply.test_cluster import SecuredClusterCase

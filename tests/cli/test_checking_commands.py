@@ -7,7 +7,7 @@ import tempfile
 from contextlib import nullcontext
 from unittest.mock import MagicMock
 
-from nebula.cli import demo, failure_tests
+from nebula.cli.commands import demo, failure_tests
 from nebula.testing import breaking, threaded
 from nebula.testing.faults.application import StillRunning
 from nebula.testing.faults.kinds import FaultNotInjected

@@ -6,7 +6,7 @@ from unittest import mock
 
 from click import UsageError
 
-from nebula.cli import cluster, contexts, main
+from nebula.cli import cluster, context_files, main
 from nebula.client import OpenTransaction, User
 from nebula.errors.client import (
     AuthenticationFailed,
@@ -113,16 +113,16 @@ class ConnectionTests(FakeClusterCase):
 
     def test_remembered_clusters(self):
         """If this failed, an address would stay with its former cluster, or the newest cluster be forgotten."""
-        self.patch(contexts, "KEPT", 2)
-        contexts.remember("a", [("x", 1), ("x", 2)])
-        contexts.remember("b", [("x", 2)])
-        self.assertEqual([contexts.met(("x", n)) for n in (1, 2)], [("a", [("x", 1)]), ("b", [("x", 2)])])
-        contexts.remember("c", [("x", 3)])
-        self.assertEqual([contexts.met(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
+        self.patch(context_files, "KEPT", 2)
+        context_files.remember("a", [("x", 1), ("x", 2)])
+        context_files.remember("b", [("x", 2)])
+        self.assertEqual([context_files.met(("x", n)) for n in (1, 2)], [("a", [("x", 1)]), ("b", [("x", 2)])])
+        context_files.remember("c", [("x", 3)])
+        self.assertEqual([context_files.met(("x", n)) for n in (1, 3)], [None, ("c", [("x", 3)])])
 
     def saved_login(self):
         """The password file of a login during a rotation of the secret."""
-        contexts.write(path := contexts.password_path("admin"), f"{FIRST}\n{NEXT}\n")
+        context_files.write(path := context_files.password_path("admin"), f"{FIRST}\n{NEXT}\n")
         return path
 
     def test_the_next_password_is_tried_only_after_a_refusal(self):
@@ -131,10 +131,10 @@ class ConnectionTests(FakeClusterCase):
         for error, status, first in ((TimedOut(), 3, FIRST), (AuthenticationFailed(), 0, NEXT)):
             self.responses["cluster_id"] = in_turn(error, None)
             self.expect(status, "user list")
-            self.assertEqual(contexts.passwords(path)[0], first)
-        contexts.write(path, f"{FIRST}\n")
-        self.assertFalse(contexts.take_next(path))
-        self.assertEqual(contexts.passwords(path), [FIRST, ""])
+            self.assertEqual(context_files.passwords(path)[0], first)
+        context_files.write(path, f"{FIRST}\n")
+        self.assertFalse(context_files.take_next(path))
+        self.assertEqual(context_files.passwords(path), [FIRST, ""])
 
     def test_a_context_lends_its_credentials_only_to_its_own_cluster(self):
         """If this failed, a password would go to another cluster, or replace the user's own settings."""
@@ -146,7 +146,7 @@ class ConnectionTests(FakeClusterCase):
             (ADDRESS, AuthenticationRequired(), {"NEBULA_CA": "system"}, 1),
             ("127.0.0.1:11599", AuthenticationRequired(), {}, 1),
         ):
-            contexts.save(contexts.Context("prod", (address,), None, "alice", self.password))
+            context_files.save(context_files.Context("prod", (address,), None, "alice", self.password))
             self.responses["cluster_id"] = in_turn(error, None)
             with mock.patch.dict(os.environ, variables):
                 self.expect(status, "user list")
@@ -173,28 +173,28 @@ class ConnectionTests(FakeClusterCase):
             (0, "remove b", None),
         ):
             self.expect(status, f"context {command}")
-            self.assertEqual(contexts.chosen(), current, command)
+            self.assertEqual(context_files.chosen(), current, command)
 
     def test_a_failed_write_keeps_the_password(self):
         """If this failed, a full disk would destroy the only copy of a password."""
         path = self.saved_login()
         with mock.patch.object(os, "open", side_effect=OSError(errno.ENOSPC, "no space")):
-            self.assertEqual(self.assertRaises(OSError, contexts.take_next, path).errno, errno.ENOSPC)
-        self.assertTrue(contexts.take_next(path))
-        self.assertEqual(contexts.passwords(path), [NEXT, FIRST])
+            self.assertEqual(self.assertRaises(OSError, context_files.take_next, path).errno, errno.ENOSPC)
+        self.assertTrue(context_files.take_next(path))
+        self.assertEqual(context_files.passwords(path), [NEXT, FIRST])
 
     def test_the_current_context_is_preferred_among_those_of_a_node(self):
         """If this failed, a command would run as another user than the chosen one, or send a password elsewhere."""
         for name in ("admin", "reader"):
-            contexts.save(contexts.Context(name, ("x:10", "x:20")))
-        contexts.choose("reader")
-        found = [contexts.with_node(address) for address in (("x", 20), ("x", 2), ("y", 20))]
+            context_files.save(context_files.Context(name, ("x:10", "x:20")))
+        context_files.choose("reader")
+        found = [context_files.with_node(address) for address in (("x", 20), ("x", 2), ("y", 20))]
         self.assertEqual(found, ["reader", None, None])
-        self.assertIsNone(contexts.load("../nebula/admin"))
+        self.assertIsNone(context_files.load("../nebula/admin"))
 
     def test_a_broken_context_is_not_replaced_by_defaults(self):
         """If this failed, a command would go to another cluster, or run without the user's credentials."""
-        contexts.choose("prod")
+        context_files.choose("prod")
         for text in ("brokers =", "brokers = []", 'brokers = ["x:1", 2]', 'brokers = ["x"]'):
             self.file("nebula/prod.toml", text)
             self.assertRaises(UsageError, cluster.usual)

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import cluster, contexts
+from nebula.cli import cluster, context_files
 from nebula.client.core.connections.network import Address
 from nebula.errors import AuthenticationFailed, NoNodeAvailable
 from tests.cli.running import Ran, nebula
@@ -73,7 +73,7 @@ class ContextTests(SynchronousTestCase):
         rows = json.loads(self.good("context", "list", "-o", "json").out)
         self.assertEqual([(row["name"], row["used"]) for row in rows], [("a", False), ("b", True)])
         self.good("context", "rm", "b")
-        self.assertEqual(contexts.chosen(), None)
+        self.assertEqual(context_files.chosen(), None)
         self.assertIn("there is no context 'b'. Contexts: a", nebula("context", "use", "b").err)
 
     def test_files_are_private(self) -> None:
@@ -86,7 +86,7 @@ class ContextTests(SynchronousTestCase):
     def test_the_admin_of_a_secured_node(self) -> None:
         """Broken: after a secure first start the command has to be told where the cluster is."""
         _, one = self.serve()
-        contexts.write(os.path.join(self.folder, "admin.toml"), f'brokers = "{one}"\n')
+        context_files.write(os.path.join(self.folder, "admin.toml"), f'brokers = "{one}"\n')
         self.assertIn("stars", self.good("topic", "list").out)
 
     def test_certificates(self) -> None:
@@ -131,7 +131,7 @@ class ContextTests(SynchronousTestCase):
         ):
             with mock.patch.dict(os.environ, {"NEBULA_CA": given}):
                 self.good("login", secret, "-b", one)
-            context = contexts.load("admin")
+            context = context_files.load("admin")
             assert context is not None
             self.assertEqual(context.ca, kept)
 
@@ -146,8 +146,8 @@ class ContextTests(SynchronousTestCase):
         self.assertNotIn("replaced", nebula("login", secret, "-b", old).err)
         with mock.patch.dict(os.environ, {"NEBULA_CA": os.path.join(self.folder, "admin.pem")}):
             self.assertNotIn("replaced", nebula("login", secret, "-b", new, "--context", "new").err)
-        self.assertEqual((contexts.chosen(), contexts.load("admin").brokers), ("new", (old,)))
-        self.assertEqual(contexts.load("new").ca, os.path.join(self.folder, "new.pem"))
+        self.assertEqual((context_files.chosen(), context_files.load("admin").brokers), ("new", (old,)))
+        self.assertEqual(context_files.load("new").ca, os.path.join(self.folder, "new.pem"))
         self.assertIn(f"replaced the context for {old}", nebula("login", secret, "-b", new).err)
         self.assertEqual(nebula("login", secret, "-b", new, "--context", "a/b").code, 2)
 
@@ -164,7 +164,7 @@ class ContextTests(SynchronousTestCase):
             ran = nebula(*line.split())
             self.assertEqual((ran.code, ran.out), (2, ""), line)
             self.assertIn(said, ran.err)
-        contexts.write(os.path.join(self.folder, "odd.toml"), "brokers = 5\n")
+        context_files.write(os.path.join(self.folder, "odd.toml"), "brokers = 5\n")
         self.assertIn("odd.toml: the file needs a line such as", nebula("topic", "list", "-b", "odd").err)
 
     def test_the_first_node_is_dead(self) -> None:
@@ -205,7 +205,7 @@ class ContextTests(SynchronousTestCase):
             return password
 
         self.patch(cluster, "_reach", reach)
-        contexts.write(path, f"{old}\n{new}\n")
+        context_files.write(path, f"{old}\n{new}\n")
         with mock.patch.dict(os.environ, {"NEBULA_USER": "admin", "NEBULA_PASSWORD_FILE": path}):
             for now in (old, new, new):
                 counts[0] = now
@@ -216,29 +216,29 @@ class ContextTests(SynchronousTestCase):
     def test_the_users_password_file_is_not_changed(self) -> None:
         """If this failed, a refused password would make a command reorder the lines of the user's file."""
         for name, text in (("alice.password", "sesame\n# a comment\n"), ("../own", f"{'0' * 32}\n{'1' * 32}\n")):
-            contexts.write(path := os.path.join(self.folder, name), text)
-            self.assertFalse(contexts.take_next(path))
-            self.assertEqual(contexts.passwords(path), text.splitlines())
+            context_files.write(path := os.path.join(self.folder, name), text)
+            self.assertFalse(context_files.take_next(path))
+            self.assertEqual(context_files.passwords(path), text.splitlines())
 
     def test_the_node_of_a_context_is_removed(self) -> None:
         """If this failed, commands would stop working after the first node is decommissioned."""
         first, second, third = ((f"10.0.0.{number}", 7001) for number in (1, 2, 3))
         self.good("context", "add", "prod", "10.0.0.1:7001")
         for nodes in ([first, second, third], [third], [third]):
-            contexts.remember("one", nodes)
-        self.assertEqual((contexts.met(first), contexts.met(second)), (("one", [third, first]), None))
-        contexts.remember("two", [first])
-        contexts.remember("one", [third])
-        self.assertEqual(contexts.met(first), ("two", [first]))
+            context_files.remember("one", nodes)
+        self.assertEqual((context_files.met(first), context_files.met(second)), (("one", [third, first]), None))
+        context_files.remember("two", [first])
+        context_files.remember("one", [third])
+        self.assertEqual(context_files.met(first), ("two", [first]))
 
     def test_an_address_of_a_known_cluster(self) -> None:
         """Broken: who is logged in, and names one node of that cluster, is told to set variables.
         Or another cluster gets the password."""
         path = os.path.join(self.folder, "admin.password")
-        contexts.write(path, "secret\n")
+        context_files.write(path, "secret\n")
         self.good("context", "add", "prod", "10.0.0.1:7001", "--user", "alice", "--password-file", path)
-        contexts.remember("one", [("10.0.0.1", 7001), ("10.0.0.2", 7001)])
-        contexts.remember("two", [("10.0.0.9", 7001)])
+        context_files.remember("one", [("10.0.0.1", 7001), ("10.0.0.2", 7001)])
+        context_files.remember("two", [("10.0.0.9", 7001)])
 
         def reach(_brokers: Any) -> dict[str, str]:
             if not cluster.login():
@@ -252,7 +252,7 @@ class ContextTests(SynchronousTestCase):
     def test_a_busy_cluster_whose_first_node_was_removed(self) -> None:
         """If this failed, commands would blame the removed node while the others are slow, or use another cluster."""
         removed, clock = ("127.0.0.1", 1), Clock()
-        contexts.remember("one", [("127.0.0.1", 2), removed])
+        context_files.remember("one", [("127.0.0.1", 2), removed])
 
         def meet(client: Any, timeout: float | None = None) -> str:
             if client.seeds == [removed]:

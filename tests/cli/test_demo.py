@@ -12,7 +12,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import demo
+from nebula.cli.commands import demo
 from tests.cli.running import SCRIPT, hear_interrupts
 
 TIER = "gate"

@@ -11,9 +11,10 @@ from twisted.internet.task import Clock
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import doctor, reports
-from nebula.cli.doctor import _fast_path, _ready, _unreached, consistent, lasting, settled_report, summary
-from nebula.cli.findings import Finding
+from nebula.cli import reports
+from nebula.cli.doctor import command as doctor
+from nebula.cli.doctor.command import _fast_path, _ready, _unreached, consistent, lasting, settled_report, summary
+from nebula.cli.doctor.findings import Finding
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent

@@ -1,6 +1,6 @@
 """The findings and the exit status of `nebula doctor` for each state of a cluster."""
 
-from nebula.cli.doctor import CLOCKS_S, OLD_BACKUP_S, REFUSED_S, SLOW_MS, SLOW_SYNC_MS
+from nebula.cli.doctor.command import CLOCKS_S, OLD_BACKUP_S, REFUSED_S, SLOW_MS, SLOW_SYNC_MS
 from nebula.errors.client import ConnectionRefused, ControllerUnavailable, NotAuthorised, ServerError, TimedOut
 from tests.cli.fake_cluster import NOW, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 from tests.cli.test_security_doctor import node as security

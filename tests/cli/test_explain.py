@@ -2,8 +2,8 @@
 
 from functools import partial
 
-from nebula.cli import raft
-from nebula.cli.raft import PAGE
+from nebula.cli.commands import raft
+from nebula.cli.commands.raft import PAGE
 from nebula.cli.reports import fetch_report_rows
 from nebula.client import GroupInfo, Lag, MemberInfo, Moving, OpenTransaction, TopicPartition
 from nebula.errors.client import NotAuthorised, TimedOut

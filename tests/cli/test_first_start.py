@@ -11,7 +11,7 @@ from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.settings import NodeSettings
-from nebula.cli import contexts
+from nebula.cli import context_files
 from nebula.cli.first_start import FirstStart
 
 TIER = "quick"
@@ -38,7 +38,7 @@ class FirstStartTests(SynchronousTestCase):
         self.addCleanup(globalLogPublisher.removeObserver, observer)
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
             FirstStart(SimpleNamespace(settings=NodeSettings(node="n1", host="0.0.0.0", data_dir=directory))).ready()
-            self.context = contexts.load(contexts.ADMIN)
+            self.context = context_files.load(context_files.ADMIN)
         return " ".join(said)
 
     def test_the_administrators_login(self) -> None:
@@ -55,11 +55,13 @@ class FirstStartTests(SynchronousTestCase):
         """Broken: a node that generates a secret overwrites the only credentials for another cluster."""
         home = os.path.abspath(self.mktemp())
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
-            password_file = os.path.join(contexts.folder(), "admin.password")
-            contexts.write(password_file, "former")
-            contexts.save(contexts.Context(contexts.ADMIN, ("10.0.0.1:7001",), "system", "admin", password_file))
+            password_file = os.path.join(context_files.folder(), "admin.password")
+            context_files.write(password_file, "former")
+            context_files.save(
+                context_files.Context(context_files.ADMIN, ("10.0.0.1:7001",), "system", "admin", password_file)
+            )
             self.assertIn("context admin-1", self.begin(home))
-            kept = contexts.load("admin-1")
+            kept = context_files.load("admin-1")
         self.assertEqual((kept.brokers, kept.ca), (("10.0.0.1:7001",), "system"))
         with open(kept.password_file) as file:
             self.assertEqual(file.read(), "former")
@@ -69,10 +71,10 @@ class FirstStartTests(SynchronousTestCase):
         home = os.path.abspath(self.mktemp())
         self.begin(home)
         with mock.patch.dict(os.environ, {"XDG_CONFIG_HOME": home}):
-            contexts.save(self.context._replace(ca="system"))
+            context_files.save(self.context._replace(ca="system"))
             self.begin(home)
             self.begin(home)
-            authorities = [os.path.basename(contexts.load(name).ca) for name in contexts.names()]
+            authorities = [os.path.basename(context_files.load(name).ca) for name in context_files.names()]
         self.assertEqual(authorities, ["admin.pem", "system", "admin-2.pem"])
 
     def test_no_home(self) -> None:

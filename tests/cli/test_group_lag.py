@@ -9,9 +9,10 @@ from typing import Any
 from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import groups, health, topics
+from nebula.cli import health
 from nebula.cli.cluster import list_groups
-from nebula.cli.groups import ASKED, sums
+from nebula.cli.commands import groups, topic_admin
+from nebula.cli.commands.groups import ASKED, sums
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.errors import InvalidConfig, NotLeader
 from nebula.testing import Broker
@@ -181,9 +182,9 @@ class IncompleteListTests(SynchronousTestCase):
         """Broken: `topic recreate` succeeds, and a group that it could not list skips the partition's new records."""
         said: list[str] = []
         self.start_broker()
-        self.patch(topics.click, "echo", lambda text, err: said.append(text))
-        self.assertTrue(topics._rewind_all(self.client, "other", [0]))
+        self.patch(topic_admin.click, "echo", lambda text, err: said.append(text))
+        self.assertTrue(topic_admin._rewind_all(self.client, "other", [0]))
         self.lose_a_coordinator()
-        self.assertFalse(topics._rewind_all(self.client, "t", [0]))
+        self.assertFalse(topic_admin._rewind_all(self.client, "t", [0]))
         self.assertEqual(self.client.group_offsets("g"), {("t", 0): 0})
         self.assertIn("nebula group reset GROUP -t t -p0 --to earliest --yes", said[-1])

@@ -8,7 +8,8 @@ from contextlib import nullcontext
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import health, topics
+from nebula.cli import health
+from nebula.cli.commands import topic_admin
 from nebula.client import PartitionInfo, TopicInfo
 from nebula.errors import NotAuthorised
 from tests.cli.fake_cluster import ADDRESS
@@ -91,8 +92,8 @@ class LaggingCluster(Reports):
 class TopicCommandTests(SynchronousTestCase):
     def rows(self, *arguments):
         self.patch(health, "RECHECK_S", 0.0)
-        self.patch(topics, "connect", lambda _brokers: nullcontext(LaggingCluster()))
-        self.patch(topics, "node_names", lambda _client: NAMES)
+        self.patch(topic_admin, "connect", lambda _brokers: nullcontext(LaggingCluster()))
+        self.patch(topic_admin, "node_names", lambda _client: NAMES)
         return json.loads(nebula("topic", *arguments, "-o", "json", "-b", ADDRESS).out)
 
     def test_list_counts_a_partition_with_a_lagging_replica(self):

@@ -8,7 +8,8 @@ from unittest import mock
 import click
 from twisted.internet.threads import deferToThread
 
-from nebula.cli import groups, names
+from nebula.cli import names
+from nebula.cli.commands import groups
 from nebula.cli.main import root
 from nebula.client import NebulaClient
 from nebula.client.core.administration.admin import TopicCalls

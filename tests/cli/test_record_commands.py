@@ -5,7 +5,8 @@ from concurrent.futures import Future
 from contextlib import AbstractContextManager
 from unittest.mock import Mock
 
-from nebula.cli import bench, record_lines, records
+from nebula.cli import record_lines
+from nebula.cli.commands import bench, records
 from nebula.client import Message, TopicPartition
 from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, partition, respond

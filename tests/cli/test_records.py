@@ -12,7 +12,7 @@ import click
 from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import records
+from nebula.cli.commands import records
 from nebula.client import Message
 from tests.cli.fake_cluster import ADDRESS
 

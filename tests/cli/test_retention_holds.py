@@ -1,6 +1,6 @@
 """Commands name the groups that keep retention from freeing space."""
 
-from nebula.cli.retention_holds import holding_groups
+from nebula.cli.doctor.retention_holds import holding_groups
 from nebula.errors.client import NotAuthorised
 from tests.cli.fake_cluster import FakeClusterCase, partition
 

@@ -10,7 +10,7 @@ from unittest import mock
 import click
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.acl import rules_in
+from nebula.cli.commands.acl import rules_in
 from nebula.client.core.administration.acls import Acl, AclCalls
 from nebula.errors.permissions import command
 from tests.cli.fake_cluster import ADDRESS

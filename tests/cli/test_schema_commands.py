@@ -10,7 +10,7 @@ from urllib.error import URLError
 from urllib.request import AbstractHTTPHandler
 from urllib.response import addinfourl
 
-from nebula.cli import schemas
+from nebula.cli.commands import schemas
 from tests.cli.fake_cluster import CommandCase, respond
 
 TIER = "quick"

@@ -6,7 +6,8 @@ from unittest.mock import Mock
 
 from nebula import client
 from nebula.broker.trust.secret import Secret, admin_password
-from nebula.cli import contexts, login, secret
+from nebula.cli import context_files
+from nebula.cli.commands import login, secret
 from nebula.errors.client import AuthenticationFailed, CertificateRefused, ConnectionRefused, NoNodeAvailable, TimedOut
 from tests.cli.fake_cluster import ADDRESS, CommandCase, FakeClient, FakeClusterCase, in_turn, partition
 
@@ -26,7 +27,7 @@ class RotationTests(FakeClusterCase):
         super().setUp()
         self.patch(secret, "ROTATION_TIMEOUT_S", 1.0)
         login.keep((OLD,), (ADDRESS,))
-        context = contexts.load("admin")
+        context = context_files.load("admin")
         self.password, self.authority = Path(context.password_file), Path(context.ca)
         os.environ["NEBULA_PASSWORD_FILE"] = context.password_file
         self.ordered = []
@@ -38,7 +39,7 @@ class RotationTests(FakeClusterCase):
         self.expect(status, "secret rotate --yes", *phrases, changes=None)
 
     def saved_secrets(self):
-        return [path.read_text().strip() for path in Path(contexts.folder()).glob("secret.*")]
+        return [path.read_text().strip() for path in Path(context_files.folder()).glob("secret.*")]
 
     def test_dry_runs(self):
         """If this failed, the secret would change without --yes."""
@@ -71,10 +72,10 @@ class RotationTests(FakeClusterCase):
         for name in ("company.pem", "nebula/prod.pem"):
             ca = self.file(name, "theirs")
             login.keep((OLD,), (ADDRESS,), ca, "prod")
-            os.environ["NEBULA_PASSWORD_FILE"], self.ordered = contexts.password_path("prod"), []
+            os.environ["NEBULA_PASSWORD_FILE"], self.ordered = context_files.password_path("prod"), []
             self.after_order = lambda _node: security(self.ordered[0], waits={"n3": ""})
             self.rotate(1)
-            self.assertIn(admin_password(self.ordered[0]), Path(contexts.password_path("prod")).read_text())
+            self.assertIn(admin_password(self.ordered[0]), Path(context_files.password_path("prod")).read_text())
             self.after_order = lambda _node: security(self.ordered[0])
             self.rotate(0)
             self.assertEqual(Path(ca).read_text(), "theirs")
@@ -178,7 +179,7 @@ class RotationTests(FakeClusterCase):
         """If this failed, a rerun would start a second rotation, or discard a password that some nodes require."""
         self.after_order = lambda _node: security(OLD, accepts=[self.ordered[0].name])
         self.expect(1, "members remove n1 --expel --yes", changes=None)
-        contexts.take_next(str(self.password))
+        context_files.take_next(str(self.password))
         self.expect(1, "members remove n1 --expel --yes", changes=None)
         self.assertEqual(self.ordered[0].name, self.ordered[1].name)
         self.assertEqual(self.password.read_text().split(), [admin_password(self.ordered[0]), admin_password(OLD)])
@@ -210,14 +211,14 @@ class LoginTests(CommandCase):
         for refusal in (AuthenticationFailed(), CertificateRefused(), mixed):
             self.log_in(1, refusal, "nothing was saved", options=f"-b {ADDRESS},127.0.0.1:11551")
         self.log_in(2, "id", options="--context ../outside")
-        self.assertEqual(contexts.names(), [])
+        self.assertEqual(context_files.names(), [])
 
     def test_the_context_is_saved_and_chosen(self):
         """If this failed, commands would use another cluster, or an untested login would look tested."""
         self.log_in(0, "id", options="--context prod", without=["failed", "replaced"])
-        context = contexts.load(contexts.chosen())
+        context = context_files.load(context_files.chosen())
         self.assertEqual((context.name, context.brokers, context.user), ("prod", (ADDRESS,), "admin"))
-        self.assertEqual(contexts.passwords(context.password_file)[0], admin_password(OLD))
+        self.assertEqual(context_files.passwords(context.password_file)[0], admin_password(OLD))
         self.log_in(0, ConnectionRefused(), "credentials failed", options="--context prod", without=["replaced"])
         self.log_in(0, "id", f"replaced the context for {ADDRESS}", options="--context prod -b 127.0.0.1:11551")
 
@@ -225,17 +226,17 @@ class LoginTests(CommandCase):
         """If this failed, a drill's login would send the nightly backup to another cluster, or do so silently."""
         self.log_in(0, "id", without=["switch back"])
         self.log_in(0, "id", "with -b new", options="--context new --no-switch")
-        self.assertEqual((contexts.chosen(), contexts.names()), ("admin", ["admin", "new"]))
+        self.assertEqual((context_files.chosen(), context_files.names()), ("admin", ["admin", "new"]))
         self.log_in(0, "id", "nebula context use admin", options="--context new")
-        self.assertEqual(contexts.chosen(), "new")
+        self.assertEqual(context_files.chosen(), "new")
 
     def test_the_users_files_are_not_replaced(self):
         """If this failed, a login would overwrite a password or a certificate that the user keeps beside contexts."""
-        os.mkdir(contexts.folder())
+        os.mkdir(context_files.folder())
         for name in ("a.pem", "b.password"):
             path = self.file(f"nebula/{name}", "theirs")
             self.log_in(1, "id", path, "nothing was saved", options=f"--context {name[0]}")
-            self.assertEqual((Path(path).read_text(), contexts.names()), ("theirs", []))
+            self.assertEqual((Path(path).read_text(), context_files.names()), ("theirs", []))
 
     def test_a_refused_certificate_with_and_without_another_ca(self):
         """If this failed, a login would be saved for nodes that the given CA has not signed."""
@@ -244,7 +245,7 @@ class LoginTests(CommandCase):
         self.log_in(2, "id", "NEBULA_CA=")
         self.patch(login, "trusted", object)
         self.log_in(1, CertificateRefused(), "nothing was saved", without=["not derived"])
-        self.assertEqual(contexts.names(), [])
+        self.assertEqual(context_files.names(), [])
 
     def test_a_byte_order_mark_is_dropped_only_if_the_cluster_has_none(self):
         """If this failed, the saved password would belong to another secret than the cluster's."""
@@ -253,5 +254,5 @@ class LoginTests(CommandCase):
             self.patch(client, "NebulaClient", Mock(return_value=FakeClient({"cluster_id": in_turn(first, "id")})))
             self.expect(0, f"login {path}")
             self.assertEqual(
-                admin_password(OLD) in contexts.passwords(contexts.load("admin").password_file), is_dropped
+                admin_password(OLD) in context_files.passwords(context_files.load("admin").password_file), is_dropped
             )

@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.doctor_security import how_secured
+from nebula.cli.doctor.security import how_secured
 
 TIER = "quick"
 

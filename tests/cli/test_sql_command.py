@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pyarrow as pa
 
 from nebula.buckets import StoreError
-from nebula.cli import sql
+from nebula.cli.commands import sql
 from nebula.cli.sql_topics import INFINITY, TopicStream
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables.writing import TableWriter

@@ -11,8 +11,9 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.passwords import read_password
 from nebula.broker.settings import load_settings
-from nebula.cli import contexts, output, users
+from nebula.cli import context_files, output
 from nebula.cli.cluster import login
+from nebula.cli.commands import users
 from nebula.model import StartRefused
 from tests.cli.running import nebula
 from tests.client.server import Server
@@ -79,8 +80,8 @@ class TextFileTests(SynchronousTestCase):
             path = self.saved('id = "n1"\r\nport = 6001\r\n'.encode(encoding))
             self.assertEqual(load_settings({"config": path}, {}).port, 6001)
             path = self.saved('brokers = ["h:1"]\r\nuser = "größe"\r\n'.encode(encoding), "c.toml")
-            self.patch(contexts, "folder", lambda path=path: os.path.dirname(path))
-            self.assertEqual(contexts.load("c"), contexts.Context("c", ("h:1",), None, "größe"))
+            self.patch(context_files, "folder", lambda path=path: os.path.dirname(path))
+            self.assertEqual(context_files.load("c"), context_files.Context("c", ("h:1",), None, "größe"))
         path = self.saved('id = "größe"'.encode("cp1252"))
         self.assertIn("code page", str(self.assertRaises(StartRefused, load_settings, {"config": path}, {})))
 

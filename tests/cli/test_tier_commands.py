@@ -1,7 +1,7 @@
 """The verdicts, confirmations and orders of `nebula tier`."""
 
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.cli.tier import ELECTION_S
+from nebula.cli.commands.tier import ELECTION_S
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.levels import TIER_GRACE
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond

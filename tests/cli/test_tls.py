@@ -8,7 +8,7 @@ import tempfile
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import contexts
+from nebula.cli import context_files
 from tests.cli.running import nebula
 from tests.client.server import Server, certificate
 from tests.support.tiers import in_tier
@@ -77,4 +77,4 @@ class TLSTests(SynchronousTestCase):
             self.patch(os, "environ", {**os.environ, "NEBULA_CA": ca, "XDG_CONFIG_HOME": os.path.dirname(self.file)})
             ran = nebula("login", secret, "-b", node)
             self.assertEqual((ran.code, said in ran.err), (2 if said == "NEBULA_CA=" else 1, True), ran.err)
-            self.assertIsNone(contexts.load("admin"))
+            self.assertIsNone(context_files.load("admin"))

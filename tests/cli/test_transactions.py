@@ -11,8 +11,8 @@ from click.testing import CliRunner
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli import transactions
-from nebula.cli.explain import _held_up
+from nebula.cli.commands import transactions
+from nebula.cli.commands.explain import _held_up
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.errors.client import NodeSilent, ProducerFenced

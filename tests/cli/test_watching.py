@@ -6,7 +6,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.raft import Causes, changes, follow
+from nebula.cli.commands.raft import Causes, changes, follow
 from nebula.errors import ConnectionRefused
 from tests.cli.live import Live
 from tests.cli.running import nebula

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from nebula.cli.acl import bare_user
 from nebula.cli.apply.current import CurrentState
 from nebula.cli.apply.declaration import DEFAULT_ENTITY, ENTITY_KEYS, Mistake
 from nebula.cli.apply.locations import toml_key, toml_string
 from nebula.cli.apply.parsing import parse_declaration, parse_toml
+from nebula.cli.commands.acl import bare_user
 from nebula.client import Acl
 from nebula.cluster.access.acls import ANYWHERE
 from nebula.cluster.config_units import SIZES, TIMES

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 import click
 
 from nebula.addresses import plain_address
-from nebula.cli.acl import CURLY, bare_user, parse_rules, refuse_unseen, unmatchable_topic
 from nebula.cli.apply.declaration import (
     DEFAULT_ENTITY,
     ENTITY_KEYS,
@@ -25,6 +24,7 @@ from nebula.cli.apply.declaration import (
     Mistake,
 )
 from nebula.cli.apply.locations import toml_string
+from nebula.cli.commands.acl import CURLY, bare_user, parse_rules, refuse_unseen, unmatchable_topic
 from nebula.client import Acl
 from nebula.client.core.administration.acls import THE_CLUSTER
 from nebula.client.core.administration.admin import check_password

@@ -6,9 +6,9 @@ from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.load.congestion import HOLD_S, Congestion
 from nebula.broker.load.monitor import SAMPLES, LoadMonitor
 from nebula.broker.replicas.commit_budget import BudgetAccount
-from nebula.cli.doctor import summary
-from nebula.cli.doctor_load import load_findings
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.command import summary
+from nebula.cli.doctor.findings import Finding
+from nebula.cli.doctor.load import load_findings
 from nebula.platforms import SendProgress
 from tests.broker.kafka.api_case import N2, N3, ApiTestCase
 

@@ -15,7 +15,7 @@ from hypothesis.stateful import initialize, rule
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.broker.mirrors import fetcher
 from nebula.broker.mirrors.partition_copy import PartitionCopy
-from nebula.cli import mirror
+from nebula.cli.commands import mirror
 from nebula.cluster.configs import FENCED
 from nebula.errors.client import ClientError
 from nebula.model import TopicPartition

@@ -17,7 +17,7 @@ from nebula.backup.cluster_access import ClusterAccess, StoredOffset
 from nebula.backup.places import BackupDirectory
 from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.tiers.partition import TieredPartition
-from nebula.cli import backup
+from nebula.cli.commands import backup
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.configs import ORDINARY
 from nebula.errors.client import TimedOut

@@ -12,7 +12,7 @@ from nebula.cli.cluster import (
     together,
     why_silent,
 )
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.findings import Finding
 from nebula.cli.health import out_of_sync
 from nebula.cli.output import format_count
 from nebula.errors.client import (

@@ -13,16 +13,16 @@ import click
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.commands.records import parse_header
 from nebula.cli.output import output_option, printable, show
 from nebula.cli.record_lines import typed
-from nebula.cli.records import parse_header
 from nebula.client.core.producing.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
 from nebula.cluster.configs import PROMOTION, UNFINISHED
 from nebula.errors import ClientError, InvalidArgument, NotAuthorised
 from nebula.errors.words import format_count
 from nebula.records.schedules import MAX_ID_BYTES, schedule_topic, target_of
 
-AT = "nebula.cli.schedules:"
+AT = "nebula.cli.commands.schedules:"
 COMMANDS = {
     "create": (AT + "create", "Schedule a record once, by a cron expression, or at an interval."),
     "status": (AT + "status", "Show how many scheduled records are pending and late."),

@@ -15,11 +15,11 @@ from nebula.addresses import text_of
 from nebula.cli import names, replica_moves, report_paths
 from nebula.cli.cluster import ELECTION_S, brokers_option, connect, parse_partition, together, why_silent
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.commands.upgrade import upgrade_levels
 from nebula.cli.output import format_count, output_option, show, show_one, slowly
 from nebula.cli.replica_moves import NamedNode, WantedReplicas, machines, racks
 from nebula.cli.reports import fetch_report, leaving_out
 from nebula.cli.running import UNHEALTHY
-from nebula.cli.upgrade import upgrade_levels
 from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.placement import plan_drain, spread_over_racks
@@ -30,7 +30,7 @@ from nebula.levels import DRAIN_ORDER
 if TYPE_CHECKING:
     from nebula.model import TopicPartition
 
-AT = "nebula.cli.members:"
+AT = "nebula.cli.commands.members:"
 COMMANDS = {
     "list": (AT + "list_", "List the nodes."),
     "balance": (AT + "balance", "Balance replicas and leaders across all nodes."),
@@ -389,7 +389,7 @@ def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
 
 def _expel(node: str, yes: bool, brokers: Any) -> int:
     """Lock a node out, and say what is left to do."""
-    from nebula.cli.secret import replace
+    from nebula.cli.commands.secret import replace
 
     with connect(brokers) as client:
         which = replica_moves.member(replica_moves.members(client), node)

@@ -15,12 +15,12 @@ import click
 from nebula.cli import names
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.output import keep_private, output_option, show
-from nebula.cli.schedules import pending_counts
 from nebula.text_files import UnclearText, first_line
 
 F = TypeVar("F")
-AT = "nebula.cli.users:"
+AT = "nebula.cli.commands.users:"
 COMMANDS = {
     "list": (AT + "list_", "List the users."),
     "add": (AT + "add", "Add a user with a password."),

@@ -20,7 +20,7 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
 
-AT = "nebula.cli.tokens:"
+AT = "nebula.cli.commands.tokens:"
 COMMANDS = {
     "create": (AT + "create", "Create a join token that is valid for one hour."),
     "list": (AT + "list_", "List the valid tokens."),

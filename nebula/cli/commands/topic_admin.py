@@ -12,6 +12,9 @@ import click
 from nebula.cli import names, replica_moves, report_paths
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import brokers_option, connect, list_groups, parse_partition
+from nebula.cli.commands.schedules import pending_counts
+from nebula.cli.commands.tier import COLUMNS, tier_columns
+from nebula.cli.doctor.retention_holds import retention_hold
 from nebula.cli.health import node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, output_option, printable, show, show_one
 from nebula.cli.reports import (
@@ -19,10 +22,7 @@ from nebula.cli.reports import (
     fetch_report_rows,
     leaving_out,
 )
-from nebula.cli.retention_holds import retention_hold
 from nebula.cli.running import FAILED, UNHEALTHY
-from nebula.cli.schedules import pending_counts
-from nebula.cli.tier import COLUMNS, tier_columns
 from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition

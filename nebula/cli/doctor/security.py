@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.findings import Finding
 from nebula.cli.output import format_count
 from nebula.errors.words import join_names
 

@@ -6,7 +6,7 @@ import click
 
 from nebula.cli.command_groups import LazyGroup
 
-AT = "nebula.cli.topics:"
+AT = "nebula.cli.commands.topic_admin:"
 COMMANDS = {
     "create": (AT + "create", "Create a topic."),
     "list": (AT + "list_", "List the topics and their sizes."),
@@ -16,8 +16,8 @@ COMMANDS = {
     "trim": (AT + "trim", "Delete a partition's oldest records."),
     "move": (AT + "move", "Reassign replicas to other nodes."),
     "recreate": (AT + "recreate", "Recreate partitions that have lost all their replicas."),
-    "produce": ("nebula.cli.records:produce", "Publish lines of text."),
-    "consume": ("nebula.cli.records:consume", "Print records."),
+    "produce": ("nebula.cli.commands.records:produce", "Publish lines of text."),
+    "consume": ("nebula.cli.commands.records:consume", "Print records."),
     "resend": (AT + "resend", "Republish dead letters to their original topics."),
 }
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from nebula.cli import report_paths
 from nebula.cli.advice import verbatim
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.findings import Finding
 from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, format_duration, join_names

@@ -19,7 +19,7 @@ from urllib.request import HTTPRedirectHandler, HTTPSHandler, ProxyHandler, Requ
 import click
 
 from nebula.addresses import text_of
-from nebula.cli import contexts
+from nebula.cli import context_files
 from nebula.cli.cluster import USUAL, brokers_option, connect, login, named, trusted
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
@@ -42,7 +42,7 @@ from nebula.text_files import UnclearText, lines_as_utf8
 if TYPE_CHECKING:
     from nebula.client import Message, NebulaClient
 
-AT = "nebula.cli.schemas:"
+AT = "nebula.cli.commands.schemas:"
 COMMANDS = {
     "list": (AT + "list_", "List the subjects, or the versions of one."),
     "show": (AT + "show_", "Print a schema."),
@@ -103,7 +103,7 @@ def _adopt_context(brokers: list[tuple[str, int]]) -> None:
     as all other commands do."""
     from nebula.errors import ClientError
 
-    if not login() and contexts.with_node(brokers[0]) is not None:
+    if not login() and context_files.with_node(brokers[0]) is not None:
         with suppress(ClientError):  # the registry's own response says what is wrong
             connect(brokers).close(0)
 

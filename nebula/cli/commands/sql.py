@@ -15,8 +15,8 @@ from attrs import define
 
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.commands.records import as_declared_option, parse_start
 from nebula.cli.output import cell, format_count, printable
-from nebula.cli.records import as_declared_option, parse_start
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables import FORMATS, need
 from nebula.text_files import UnclearText, decode_text

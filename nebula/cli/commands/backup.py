@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from nebula.backup.places import Place
     from nebula.backup.restoring import TopicToRestore
 
-AT = "nebula.cli.backup:"
+AT = "nebula.cli.commands.backup:"
 COMMANDS = {
     "create": (AT + "create", "Back up the cluster. Later backups are incremental."),
     "list": (AT + "list_", "List a backup's restore points."),
@@ -240,7 +240,7 @@ def restore(
     from nebula.backup.restore_notes import restore_notes
     from nebula.backup.restoring import Restorer
     from nebula.backup.tier_recovery import include_deleted_records, restore_plan
-    from nebula.cli.topics import parse_configs
+    from nebula.cli.commands.topic_admin import parse_configs
 
     where = _open(place, s3_keys_file, s3_role)
     _check_bucket_options(place, bool(tier_only or cluster), with_deleted, moment, topics)

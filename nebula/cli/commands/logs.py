@@ -27,7 +27,7 @@ from nebula.cli.running import UNHEALTHY
 from nebula.model import InvalidBatch
 from nebula.records.lines import as_text
 
-AT = "nebula.cli.logs:"
+AT = "nebula.cli.commands.logs:"
 COMMANDS = {
     "ls": (AT + "ls", "List the partitions of a node."),
     "verify": (AT + "verify", "Check every byte for corruption."),
@@ -234,7 +234,7 @@ def rescue(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.rescue import Rescue
     from nebula.backup.survivor import Survivor
-    from nebula.cli.topics import parse_configs
+    from nebula.cli.commands.topic_admin import parse_configs
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
     names = {tp.topic for tp, _files in work.partitions}

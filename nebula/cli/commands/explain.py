@@ -21,12 +21,12 @@ from nebula.cli.cluster import (
     together,
     why_silent,
 )
-from nebula.cli.failures import describe_failures
+from nebula.cli.commands.transactions import age, typed_name
+from nebula.cli.doctor.failures import describe_failures
 from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
 from nebula.cli.reports import cluster_report, leaving_out
-from nebula.cli.transactions import age, typed_name
 from nebula.errors.client import ClientError, InvalidGroup, NoSuchTopic, NotAuthorised, UnsupportedByBroker
 from nebula.errors.words import format_duration, lost_advice
 from nebula.model import TopicPartition

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 import click
 
 from nebula.addresses import text_of
-from nebula.cli import contexts
+from nebula.cli import context_files
 from nebula.cli.cluster import USUAL, brokers_option, trusted
-from nebula.cli.context import check_context_name
+from nebula.cli.commands.context import check_context_name
 from nebula.text_files import byte_order_mark
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ NOT_REPLACED = "no login has created this file, so nothing was saved. Move it, o
 @click.option(
     "--context",
     "name",
-    default=contexts.ADMIN,
+    default=context_files.ADMIN,
     show_default=True,
     help="The name of the context, one for each cluster.",
 )
@@ -60,19 +60,19 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: list[tuple[str,
     given = os.environ.get("NEBULA_CA", "")
     ca = os.path.abspath(given) if given not in ("", "system") else given
     # If an earlier login has saved that file, the variable comes from the current context.
-    logins = (each for each in contexts.names() if contexts.login_name(contexts.password_path(each)))
-    if any(ca == os.path.abspath(contexts.authority_path(each)) and has_own_authority(each) for each in logins):
+    logins = (each for each in context_files.names() if context_files.login_name(context_files.password_path(each)))
+    if any(ca == os.path.abspath(context_files.authority_path(each)) and has_own_authority(each) for each in logins):
         ca = ""
     problem = _connection_problem(secrets, brokers, ca)
     addresses, before = tuple(map(text_of, brokers[:1] if brokers == USUAL else brokers)), None
     with suppress(ValueError):
-        before = contexts.load(name)
-    current = contexts.chosen()
+        before = context_files.load(name)
+    current = context_files.chosen()
     path = keep(secrets, addresses, ca, name)
-    if no_switch and contexts.chosen() != name:
+    if no_switch and context_files.chosen() != name:
         click.echo(f"saved {path}; commands use it with -b {name}", err=True)
     else:
-        contexts.choose(name)
+        context_files.choose(name)
         click.echo(f"commands now use {path}", err=True)
         if current not in (None, name):
             back = f"To switch back, run `nebula context use {current}`"
@@ -165,13 +165,13 @@ def has_own_authority(name: str) -> bool:
     """Whether the context's file for the CA certificate has only certificates that secrets give."""
     from nebula.broker.trust.client_trust import are_client_authorities
 
-    path = contexts.authority_path(name)
+    path = context_files.authority_path(name)
     with suppress(OSError), open(path, "rb") as file:
         return not os.path.islink(path) and are_client_authorities(file.read())
     return False
 
 
-def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", name: str = contexts.ADMIN) -> str:
+def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", name: str = context_files.ADMIN) -> str:
     """Write the context for the cluster with these secrets; returns its path.
 
     :param ca: whom to trust instead of the cluster's own authority.
@@ -180,14 +180,14 @@ def keep(secrets: tuple[Secret, ...], brokers: tuple[str, ...], ca: str = "", na
     from nebula.broker.trust.client_trust import client_authorities
     from nebula.broker.trust.secret import admin_password
 
-    authorities, password = contexts.authority_path(name), contexts.password_path(name)
+    authorities, password = context_files.authority_path(name), context_files.password_path(name)
     is_authority_foreign = os.path.lexists(authorities) and not has_own_authority(name)
     if is_authority_foreign and not ca:
         raise FileExistsError(errno.EEXIST, NOT_REPLACED, authorities)
-    if os.path.lexists(password) and contexts.login_name(password) is None:
+    if os.path.lexists(password) and context_files.login_name(password) is None:
         raise FileExistsError(errno.EEXIST, NOT_REPLACED, password)
     if not is_authority_foreign:
-        contexts.write(authorities, client_authorities(secrets).decode())
-    contexts.write(password, admin_password(secrets[0]) + "\n")
-    contexts.save(contexts.Context(name, brokers, ca or authorities, "admin", password))
-    return os.path.join(contexts.folder(), f"{name}.toml")
+        context_files.write(authorities, client_authorities(secrets).decode())
+    context_files.write(password, admin_password(secrets[0]) + "\n")
+    context_files.save(context_files.Context(name, brokers, ca or authorities, "admin", password))
+    return os.path.join(context_files.folder(), f"{name}.toml")

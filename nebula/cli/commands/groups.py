@@ -27,7 +27,7 @@ ASKED = 20
 """The maximum number of groups whose current lag is fetched individually."""
 MEASURED_S, AGAIN_S = 5.0, 0.3
 """How long a command waits until the nodes have measured the lag of all groups, and between two looks."""
-AT = "nebula.cli.groups:"
+AT = "nebula.cli.commands.groups:"
 COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
     "describe": (AT + "describe", "Show a group's members, their assignments and its lag."),
@@ -138,7 +138,7 @@ def _show_lag(lags: list[dict[str, Any]], has_members: bool) -> None:
 def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], defaults: bool, brokers: Any) -> None:
     """Change the configs of the group NAME, which does not have to exist yet.
     The changes apply to running members immediately."""
-    from nebula.cli.topics import parse_configs
+    from nebula.cli.commands.topic_admin import parse_configs
 
     if defaults == (name is not None):
         raise click.UsageError("give either a group's NAME or --defaults")
@@ -284,7 +284,7 @@ def reset(
     A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
     from the target on.
     """
-    from nebula.cli.records import parse_start
+    from nebula.cli.commands.records import parse_start
 
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")

@@ -19,16 +19,16 @@ from nebula.broker.services.problems import ProblemKind
 from nebula.cli import replica_moves, report_paths
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, contact_error, ignored_http, together
-from nebula.cli.doctor_kafka import examine
-from nebula.cli.doctor_load import LOAD_CHECKS, check_load
-from nebula.cli.doctor_security import how_secured
-from nebula.cli.failures import FAILURE_CHECKS, failure_findings
-from nebula.cli.findings import Finding
+from nebula.cli.commands.upgrade import behind, has_first_release, upgrade_levels
+from nebula.cli.doctor.failures import FAILURE_CHECKS, failure_findings
+from nebula.cli.doctor.findings import Finding
+from nebula.cli.doctor.kafka import examine
+from nebula.cli.doctor.load import LOAD_CHECKS, check_load
+from nebula.cli.doctor.retention_holds import largest_holds
+from nebula.cli.doctor.security import how_secured
 from nebula.cli.output import format_count, output_option, printable, show, slowly
 from nebula.cli.reports import cluster_report, fetch_report, further_report, leaving_out, reporter_id
-from nebula.cli.retention_holds import largest_holds
 from nebula.cli.running import UNHEALTHY
-from nebula.cli.upgrade import behind, has_first_release, upgrade_levels
 from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.client import (
     AuthenticationFailed,
@@ -143,7 +143,7 @@ def _diagnose(brokers: Any) -> tuple[list[Finding], bool]:
 
 def _diagnose_into_bundle(brokers: Any, path: str) -> tuple[list[Finding], bool]:
     """Like `_diagnose`, and write a bundle, even if the cluster cannot be reached."""
-    from nebula.cli import bundle  # the other uses of the command need none of its imports
+    from nebula.cli.doctor import bundle  # the other uses of the command need none of its imports
 
     bundle.check_new(path := path or bundle.default_name())
     try:

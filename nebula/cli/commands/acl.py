@@ -18,7 +18,7 @@ from nebula.model import TOPIC_NAME
 from nebula.records.schedules import target_of
 from nebula.text_files import UnclearText, decode_text
 
-AT = "nebula.cli.acl:"
+AT = "nebula.cli.commands.acl:"
 COMMANDS = {
     "list": (AT + "list_", "List ACLs."),
     "add": (AT + "add", "Add an ACL that allows or denies operations."),

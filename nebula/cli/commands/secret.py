@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli import contexts, report_paths
+from nebula.cli import context_files, report_paths
 from nebula.cli.cluster import REPORT_TIMEOUT_S, TIMES, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.login import has_own_authority
+from nebula.cli.commands.login import has_own_authority
 from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
     from nebula.broker.trust.secret import Secret
 
-AT = "nebula.cli.secret:"
+AT = "nebula.cli.commands.secret:"
 COMMANDS = {
     "rotate": (AT + "rotate", "Rotate the secret on all nodes without downtime."),
     "certificate": (AT + "certificate", "Print the CA certificate that clients must trust."),
@@ -79,7 +79,7 @@ def replace(brokers: Any, expelled: int | None = None) -> None:
     :param expelled: the ID of a node that must not get the new secret.
     :raises click.ClickException: the rotation is not finished yet, or is not possible.
     """
-    path = os.path.join(contexts.folder(), NEXT + (f".without-{expelled}" if expelled else ""))
+    path = os.path.join(context_files.folder(), NEXT + (f".without-{expelled}" if expelled else ""))
     with connect(brokers) as client:
         new = _order(client, path, expelled)
     _wait(brokers, new, expelled)
@@ -91,7 +91,7 @@ def replace(brokers: Any, expelled: int | None = None) -> None:
 
 def _login_name() -> str | None:
     """The context whose password this command uses, if `nebula login` has saved it. Other files are the user's."""
-    return contexts.login_name(os.environ.get("NEBULA_PASSWORD_FILE", ""))
+    return context_files.login_name(os.environ.get("NEBULA_PASSWORD_FILE", ""))
 
 
 def _expect(new: Secret) -> None:
@@ -106,8 +106,8 @@ def _expect(new: Secret) -> None:
             err=True,
         )
     else:
-        path = contexts.password_path(name)
-        contexts.write(path, f"{contexts.passwords(path)[0]}\n{admin_password(new)}\n")
+        path = context_files.password_path(name)
+        context_files.write(path, f"{context_files.passwords(path)[0]}\n{admin_password(new)}\n")
 
 
 def _keep(secret: Secret) -> None:
@@ -116,9 +116,9 @@ def _keep(secret: Secret) -> None:
 
     if (name := _login_name()) is not None:
         if has_own_authority(name):
-            contexts.write(contexts.authority_path(name), client_authorities([secret]).decode())
-        path = contexts.password_path(name)
-        contexts.write(path, contexts.passwords(path)[0] + "\n")
+            context_files.write(context_files.authority_path(name), client_authorities([secret]).decode())
+        path = context_files.password_path(name)
+        context_files.write(path, context_files.passwords(path)[0] + "\n")
 
 
 def _begun(path: str) -> Secret | None:
@@ -145,7 +145,7 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
         if begun is not None and goes_on
         else generate_next_secret(report["number"] for report in reports.values())
     )
-    contexts.write(path, new.reveal() + "\n")
+    context_files.write(path, new.reveal() + "\n")
     if not goes_on and any(report["first_login"] for report in reports.values()):
         _expect(new)
     client.order(next(iter(reports)), f"rotate/{expelled or ''}", new.reveal())

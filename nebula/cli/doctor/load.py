@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.cli import report_paths
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.findings import Finding
 from nebula.cli.reports import further_report
 from nebula.client.reports import UnknownReport
 from nebula.errors import ClientError

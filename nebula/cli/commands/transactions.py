@@ -14,7 +14,7 @@ from nebula.cli.output import format_count, output_option, printable, show
 if TYPE_CHECKING:
     from nebula.client.core.administration.open_transactions import OpenTransaction
 
-AT = "nebula.cli.transactions:"
+AT = "nebula.cli.commands.transactions:"
 COMMANDS = {
     "list": (AT + "list_", "List open transactions and the partitions that they block."),
     "abort": (AT + "abort", "Abort an open transaction."),

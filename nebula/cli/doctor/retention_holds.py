@@ -8,7 +8,7 @@ from shlex import quote
 from typing import TYPE_CHECKING
 
 from nebula.cli import report_paths
-from nebula.cli.findings import Finding
+from nebula.cli.doctor.findings import Finding
 from nebula.cli.output import format_count, printable
 from nebula.cli.reports import fetch_report
 from nebula.cluster.cleaning import RetentionConfig

@@ -25,11 +25,14 @@ if TYPE_CHECKING:
     from nebula.client import NebulaClient
 
 COMMANDS = {
-    "check": ("nebula.cli.tier:check", "Test each node's access to the bucket, and look for missing objects."),
-    "adopt": ("nebula.cli.tier:adopt", "Make the bucket that the nodes now have the cluster's, after a move."),
-    "skip": ("nebula.cli.tier:skip", "Give up the records of a lost object, and keep all others."),
-    "grace": ("nebula.cli.tier:grace", "Show or set how long deleted records stay in the bucket."),
-    "purge": ("nebula.cli.tier:purge", "List the deleted records that are still in the bucket, or remove them now."),
+    "check": ("nebula.cli.commands.tier:check", "Test each node's access to the bucket, and look for missing objects."),
+    "adopt": ("nebula.cli.commands.tier:adopt", "Make the bucket that the nodes now have the cluster's, after a move."),
+    "skip": ("nebula.cli.commands.tier:skip", "Give up the records of a lost object, and keep all others."),
+    "grace": ("nebula.cli.commands.tier:grace", "Show or set how long deleted records stay in the bucket."),
+    "purge": (
+        "nebula.cli.commands.tier:purge",
+        "List the deleted records that are still in the bucket, or remove them now.",
+    ),
 }
 POLL_S = 0.5
 ELECTION_S = 10.0

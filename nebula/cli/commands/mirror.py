@@ -20,9 +20,9 @@ from nebula.cli import report_paths
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.commands.schedules import promotion_state, reconcile_and_report
 from nebula.cli.output import format_count, output_option, printable, show, show_one, table
 from nebula.cli.report_paths import ReportPath, ReportT
-from nebula.cli.schedules import promotion_state, reconcile_and_report
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.errors.client import ClientError, InvalidRequest
 from nebula.errors.words import join_names
@@ -32,7 +32,7 @@ from nebula.records.schedules import schedule_topic, target_of
 if TYPE_CHECKING:
     from nebula.broker.mirrors.types import MirroredPartitionStatus, MirrorStatus
 
-AT = "nebula.cli.mirror:"
+AT = "nebula.cli.commands.mirror:"
 COMMANDS = {
     "create": (AT + "create", "Start mirroring a cluster from the nodes' sources file."),
     "status": (AT + "status", "Show lag, errors, and what a promotion would wait for."),

@@ -12,7 +12,7 @@ from nebula.cli.output import output_option, show
 from nebula.cluster.config_units import plain_rate
 from nebula.cluster.configs import BadConfig
 
-AT = "nebula.cli.quotas:"
+AT = "nebula.cli.commands.quotas:"
 COMMANDS = {
     "list": (AT + "list_", "List all quotas."),
     "set": (AT + "set_", "Set quotas for a user, client id or IP address."),

@@ -348,7 +348,7 @@ def _decoded(
     client: Any, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
 ) -> Iterator[Message]:
     """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
-    from nebula.cli.schemas import decoded_records
+    from nebula.cli.commands.schemas import decoded_records
 
     def sized(data: bytes | None, stored: bytes | None) -> bytes | None:
         if data is None or stored is None:

@@ -7,12 +7,12 @@ import os
 import click
 
 from nebula.addresses import text_of
-from nebula.cli import contexts, names
+from nebula.cli import context_files, names
 from nebula.cli.cluster import BrokersParameter
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, show
 
-AT = "nebula.cli.context:"
+AT = "nebula.cli.commands.context:"
 COMMANDS = {
     "list": (AT + "list_", "List the contexts, and mark the current one."),
     "add": (AT + "add", "Add a context for a cluster."),
@@ -37,8 +37,8 @@ def context() -> None:
 @output_option
 def list_(output: str) -> None:
     """List the contexts, and mark the current one."""
-    used, rows = contexts.chosen(), []
-    for name in contexts.names():
+    used, rows = context_files.chosen(), []
+    for name in context_files.names():
         found = _load(name)
         rows.append({"name": name, "used": name == used, "brokers": found.brokers, "ca": found.ca, "user": found.user})
     show(rows, output, "no contexts yet; add one with `nebula context add NAME HOST:PORT,...`")
@@ -46,7 +46,7 @@ def list_(output: str) -> None:
 
 def check_context_name(name: str) -> None:
     """:raises click.UsageError: no context can have this name."""
-    if not contexts.good_name(name):
+    if not context_files.good_name(name):
         raise click.UsageError(f"{name!r}: a context name consists of letters, digits, dots, dashes and underscores")
 
 
@@ -66,12 +66,12 @@ def add(name: str, brokers: list[tuple[str, int]], ca: str | None, user: str | N
         raise click.UsageError(f"--ca {ca}: there is no such file")
     if (user is None) != (password_file is None) or (password_file and not os.path.isfile(password_file)):
         raise click.UsageError("--user and --password-file must be given together, and the file must exist")
-    first = contexts.chosen() is None
+    first = context_files.chosen() is None
     ca, password_file = (os.path.abspath(path) if path and path != "system" else path for path in (ca, password_file))
-    contexts.save(contexts.Context(name, tuple(map(text_of, brokers)), ca, user, password_file))
+    context_files.save(context_files.Context(name, tuple(map(text_of, brokers)), ca, user, password_file))
     if first:
-        contexts.choose(name)
-    used = contexts.chosen() == name
+        context_files.choose(name)
+    used = context_files.chosen() == name
     click.echo(
         f"added {name}; {'it is now the current context' if used else f'select it with `nebula context use {name}`'}",
         err=True,
@@ -83,7 +83,7 @@ def add(name: str, brokers: list[tuple[str, int]], ca: str | None, user: str | N
 def use(name: str) -> None:
     """Make NAME the current context for all commands."""
     _known(name)
-    contexts.choose(name)
+    context_files.choose(name)
     click.echo(f"the current context is now {name}: {', '.join(_load(name).brokers)}", err=True)
 
 
@@ -92,19 +92,19 @@ def use(name: str) -> None:
 def remove(name: str) -> None:
     """Remove the context NAME. The cluster itself is not affected."""
     _known(name)
-    contexts.remove(name)
+    context_files.remove(name)
     click.echo(f"removed {name}", err=True)
 
 
 def _known(name: str) -> None:
-    if name not in contexts.names():
-        there = ", ".join(contexts.names()) or "none yet"
+    if name not in context_files.names():
+        there = ", ".join(context_files.names()) or "none yet"
         raise click.UsageError(f"there is no context {name!r}. Contexts: {there}")
 
 
-def _load(name: str) -> contexts.Context:
+def _load(name: str) -> context_files.Context:
     try:
-        found = contexts.load(name)
+        found = context_files.load(name)
     except ValueError as wrong:
         raise click.ClickException(str(wrong)) from wrong
-    return found or contexts.Context(name, ())
+    return found or context_files.Context(name, ())

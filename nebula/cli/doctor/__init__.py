@@ -1,0 +1,1 @@
+"""`nebula doctor`: checks a cluster, and says what to do."""
