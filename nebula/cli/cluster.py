@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 R = TypeVar("R")
+BrokerList = list[tuple[str, int]]
+"""The host and port of each node that `-b` names."""
 DEFAULT = "127.0.0.1:7001"
 USUAL = [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("127.0.0.1", 7003)]
 """Where the nodes of a small cluster on this machine listen.
@@ -52,7 +54,7 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
     def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         return [CompletionItem(name) for name in context_files.names(incomplete)]
 
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> list[tuple[str, int]]:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> BrokerList:
         if ctx is not None and isinstance(param, click.Option) and param.name == advice.PARAMETER:
             advice.note_cluster(ctx, "" if isinstance(value, list) else str(value).strip())
         if isinstance(value, list):
@@ -71,7 +73,7 @@ class BrokersParameter(click.ParamType):  # type: ignore[type-arg]  # not generi
         return parse(str(value), lambda wrong: self.fail(wrong, param, ctx))
 
 
-def parse(text: str, fail: Callable[[str], Any]) -> list[tuple[str, int]]:
+def parse(text: str, fail: Callable[[str], Any]) -> BrokerList:
     """Addresses from host:port,host:port. `fail` is called with what is wrong, and raises."""
     found = []
     for part in filter(None, (word.strip() for word in text.split(","))):
@@ -85,7 +87,7 @@ def parse(text: str, fail: Callable[[str], Any]) -> list[tuple[str, int]]:
     return found
 
 
-def of_context(name: str, only: bool) -> list[tuple[str, int]] | None:
+def of_context(name: str, only: bool) -> BrokerList | None:
     """The addresses of a context; None if there is no such context.
     What else it holds becomes variables, as one would set them.
 
@@ -110,7 +112,7 @@ def of_context(name: str, only: bool) -> list[tuple[str, int]] | None:
     return parse(",".join(context.brokers), fail)
 
 
-def usual() -> list[tuple[str, int]]:
+def usual() -> BrokerList:
     """The cluster of commands that name none: that of the context in use, or the one on this machine."""
     name = context_files.chosen()
     return (of_context(name, only=False) if name else None) or USUAL
@@ -150,7 +152,7 @@ def named(text: str) -> str:
     return text
 
 
-def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
+def connect(brokers: BrokerList, **settings: Any) -> NebulaClient:
     """Return a client that has contacted its cluster.
     If the given nodes do not respond, the cluster's last known nodes are tried.
 
@@ -171,7 +173,7 @@ def connect(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
     return _reach(brokers, **settings)
 
 
-def _knows_how(brokers: list[tuple[str, int]], text: str) -> bool:
+def _knows_how(brokers: BrokerList, text: str) -> bool:
     """If the cluster requires TLS or authentication and only addresses were given,
     apply a saved context for that cluster, if any."""
     from nebula.errors import AuthenticationRequired, TLSExpected
@@ -183,7 +185,7 @@ def _knows_how(brokers: list[tuple[str, int]], text: str) -> bool:
     return name is not None and of_context(name, only=False) is not None
 
 
-def _reach(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
+def _reach(brokers: BrokerList, **settings: Any) -> NebulaClient:
     """Try each way to the cluster briefly. Then wait for the given nodes, and for known ones that were only slow."""
     from nebula.errors import ClientError, NodeSilent
 
@@ -208,7 +210,7 @@ def _reach(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
 
 
 def _try_nodes(
-    seeds: list[tuple[str, int]], cluster: str | None, timeout: float | None, settings: dict[str, Any]
+    seeds: BrokerList, cluster: str | None, timeout: float | None, settings: dict[str, Any]
 ) -> NebulaClient | None:
     """Return a client of these nodes, if one responds in time and belongs to the `cluster`. None is any cluster."""
     from nebula.errors import ClientError
@@ -221,11 +223,11 @@ def _try_nodes(
     return None
 
 
-def _ways(given: list[tuple[str, int]]) -> list[tuple[list[tuple[str, int]], str | None]]:
+def _ways(given: BrokerList) -> list[tuple[BrokerList, str | None]]:
     """Whom to ask in turn, and which cluster that must be; None: any.
     Nothing if there is nobody but the given nodes."""
     known = context_files.met(given[0])
-    others: list[tuple[list[tuple[str, int]], str | None]] = []
+    others: list[tuple[BrokerList, str | None]] = []
     if known is not None and set(known.nodes) - set(given):
         others.append((known.nodes, known.cluster))
     if given == USUAL[:1]:
@@ -241,7 +243,7 @@ def meet(client: NebulaClient, timeout: float | None = None) -> str | None:
     return cluster
 
 
-def plain(brokers: list[tuple[str, int]], **settings: Any) -> NebulaClient:
+def plain(brokers: BrokerList, **settings: Any) -> NebulaClient:
     """A client that begins with these nodes alone, and has not met them yet."""
     from nebula.client import NebulaClient
 

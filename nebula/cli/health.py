@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 import click
@@ -21,7 +21,7 @@ from nebula.cli.reports import fetch_report, fetch_report_rows, leaving_out
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import GroupResponse
-    from nebula.client import Lag, PartitionInfo, TopicInfo
+    from nebula.client import Lag, NebulaClient, PartitionInfo, TopicInfo
 
 MAX_NAMED = 10
 """Partitions that a message names."""
@@ -46,7 +46,7 @@ def note_missing_offsets(topic: str, partitions: Iterable[PartitionInfo]) -> Non
         click.echo(f"left out: the offsets of {', '.join(names[:MAX_NAMED])}{more} (no leader has responded)", err=True)
 
 
-def with_reported_isr(client: Any, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
+def with_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
     """Remove from the ISR of each partition the replicas that the nodes do not count as in sync.
 
     The ISR in Nebula's metadata has every voter that runs, even one that is catching up,
@@ -61,12 +61,12 @@ def with_reported_isr(client: Any, topics: list[TopicInfo], names: Mapping[int, 
     return topics
 
 
-def node_names(client: Any) -> dict[int, str]:
+def node_names(client: NebulaClient) -> dict[int, str]:
     """Return the names of the nodes by id. Empty for Apache Kafka, and if no node sends its report."""
     return {each.id: each.name for each in members(client) if each.name != str(each.id)}
 
 
-def _reported(client: Any, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
+def _reported(client: NebulaClient, topics: list[TopicInfo], names: Mapping[int, str]) -> list[TopicInfo]:
     query = f"topic={quote(topics[0].name, safe='')}" if len(topics) == 1 else "internal=1"
     _at, rows = fetch_report_rows(client, report_paths.RAFT + f"?{query}")
     in_sync = {(row["topic"], row["partition"], row["term"]): row.get("in_sync") for row in rows}
@@ -80,7 +80,7 @@ def _reported(client: Any, topics: list[TopicInfo], names: Mapping[int, str]) ->
     return [topic._replace(partitions=[narrowed(topic.name, each) for each in topic.partitions]) for topic in topics]
 
 
-def group_lag(client: Any, name: str) -> tuple[list[Lag], GroupResponse | None]:
+def group_lag(client: NebulaClient, name: str) -> tuple[list[Lag], GroupResponse | None]:
     """Return a group's current lag by partition, and the nodes' report on the group,
     which is None if it is unavailable.
 

@@ -11,7 +11,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
@@ -22,6 +22,7 @@ from nebula.cluster.placement import plan_balance, plan_replication
 from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:
+    from nebula.client import NebulaClient
     from nebula.model import TopicPartition
 
 PAUSE_S = 0.3
@@ -44,7 +45,7 @@ class NamedNode(NamedTuple):
     drained: bool = False
 
 
-def members(client: Any, is_required: bool = False) -> list[NamedNode]:
+def members(client: NebulaClient, is_required: bool = False) -> list[NamedNode]:
     """The nodes of the cluster. Kafka's have only numbers.
 
     All nodes are queried concurrently, because a node is often being removed because it hangs.
@@ -74,7 +75,7 @@ def member(known: Sequence[NamedNode], text: str) -> NamedNode:
     raise click.UsageError(f"there is no node {text!r}. Nodes: {', '.join(each.name for each in known)}")
 
 
-def _assigned_replicas(client: Any) -> WantedReplicas:
+def _assigned_replicas(client: NebulaClient) -> WantedReplicas:
     """The replicas of each partition in the metadata. One that moves has its old and its new ones."""
     from nebula.model import TopicPartition
 
@@ -85,12 +86,12 @@ def _assigned_replicas(client: Any) -> WantedReplicas:
     }
 
 
-def current_replicas(client: Any) -> WantedReplicas:
+def current_replicas(client: NebulaClient) -> WantedReplicas:
     """Where each partition shall be: as it is, or where it is on its way to."""
     return _assigned_replicas(client) | {tp: move.goal for tp, move in client.moving().items()}
 
 
-def racks(client: Any) -> dict[int, str]:
+def racks(client: NebulaClient) -> dict[int, str]:
     """The rack of each node that has one."""
     return {node.id: node.rack for node in client.nodes() if node.rack}
 
@@ -100,19 +101,21 @@ def machines(known: Iterable[NamedNode]) -> dict[int, str]:
     return {node.id: machine_of(node.name) for node in known}
 
 
-def balancing(client: Any, known: Sequence[NamedNode], now: WantedReplicas, min_replicas: int = 1) -> WantedReplicas:
+def balancing(
+    client: NebulaClient, known: Sequence[NamedNode], now: WantedReplicas, min_replicas: int = 1
+) -> WantedReplicas:
     """Plan `nebula members balance`."""
     active, where = [each.id for each in known if not each.drained], racks(client)
     raised = plan_replication(now, active, min_replicas, where, machines(known))
     return raised | plan_balance(now | raised, active, where, machines(known))
 
 
-def order(client: Any, known: Sequence[NamedNode], name: str, subject: str) -> None:
+def order(client: NebulaClient, known: Sequence[NamedNode], name: str, subject: str) -> None:
     """Send an order that any running node can pass to the controller."""
     client.order(next((each.id for each in known if each.up), known[0].id), name, subject)
 
 
-def start(client: Any, moves: Mapping[TopicPartition, Sequence[int] | None]) -> None:
+def start(client: NebulaClient, moves: Mapping[TopicPartition, Sequence[int] | None]) -> None:
     """Ask the cluster for the moves; None cancels one."""
     rows = list(moves.items())
     for first in range(0, len(rows), PARTITIONS_PER_REQUEST):
@@ -136,17 +139,17 @@ def watch(left: Callable[[], int], label: str) -> None:
                 done(before - now)
 
 
-def verify_moved(client: Any, moves: WantedReplicas) -> None:
+def verify_moved(client: NebulaClient, moves: WantedReplicas) -> None:
     """:raises click.ClickException: a partition exists, but is not on the nodes that `moves` gives it."""
     _verify(client, lambda tp, nodes: tp not in moves or set(nodes) == set(moves[tp]))
 
 
-def verify_drained(client: Any, node: int) -> None:
+def verify_drained(client: NebulaClient, node: int) -> None:
     """:raises click.ClickException: the node has a replica."""
     _verify(client, lambda _tp, nodes: node not in nodes)
 
 
-def _verify(client: Any, is_placed: Callable[[TopicPartition, list[int]], bool]) -> None:
+def _verify(client: NebulaClient, is_placed: Callable[[TopicPartition, list[int]], bool]) -> None:
     """Check the result of reassignments that have ended, because a cancelled one ends too."""
     deadline = time.monotonic() + METADATA_LAG_S
     while misplaced := [tp for tp, nodes in _assigned_replicas(client).items() if not is_placed(tp, nodes)]:
@@ -178,7 +181,7 @@ class Pacer:
         return True
 
 
-def run_paced(client: Any, moves: WantedReplicas, copied: Mapping[TopicPartition, int], pacer: Pacer) -> None:
+def run_paced(client: NebulaClient, moves: WantedReplicas, copied: Mapping[TopicPartition, int], pacer: Pacer) -> None:
     """Start the reassignments as `pacer` allows, show the progress, and return when all have finished.
 
     :param copied: the bytes that each one copies.

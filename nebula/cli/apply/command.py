@@ -21,7 +21,7 @@ from nebula.cli.apply.locations import find_line, format_path
 from nebula.cli.apply.own_access import check_own_access
 from nebula.cli.apply.parsing import InvalidToml, normalize_text, parse_declaration, parse_toml
 from nebula.cli.apply.plan import ClusterChange, Step, plan_changes
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
 from nebula.text_files import UnclearText
@@ -44,7 +44,7 @@ STANDARD_STREAM = "-"
 )
 @brokers_option
 @output_option
-def apply(file: str | None, yes: bool, prune: bool, check: bool, export: bool, brokers: Any, output: str) -> int:
+def apply(file: str | None, yes: bool, prune: bool, check: bool, export: bool, brokers: BrokerList, output: str) -> int:
     """Make the cluster match FILE, a TOML file of topics, configs, users, ACLs and quotas (- for standard input).
 
     The plan marks each change that deletes records. Topics and users are never deleted. If the file has a mistake,
@@ -151,7 +151,7 @@ def _summarize(changes: Sequence[ClusterChange], yes: bool) -> None:
         click.echo("the cluster moves the replicas in the background; `nebula topic describe` shows them", err=True)
 
 
-def _export(file: str, brokers: Any) -> int:
+def _export(file: str, brokers: BrokerList) -> int:
     if file != STANDARD_STREAM and os.path.lexists(file):
         raise click.ClickException(f"{file} exists, and is not overwritten. Choose another name")
     with connect(brokers, timeout=TIMEOUT_S) as client:

@@ -9,7 +9,7 @@ from typing import Any, BinaryIO
 
 import click
 
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
@@ -163,7 +163,7 @@ def rules_in(file: BinaryIO) -> list[Acl]:
 @click.argument("user", required=False)
 @brokers_option
 @output_option
-def list_(user: str | None, brokers: Any, output: str) -> None:
+def list_(user: str | None, brokers: BrokerList, output: str) -> None:
     """List all ACLs, or those of USER. ACLs that apply to all users have the user `*`."""
     with connect(brokers) as client:
         rules = client.acls(AclFilter(principal(user) if user else None))
@@ -193,7 +193,7 @@ def add(
     deny: bool,
     host: str,
     file: BinaryIO | None,
-    brokers: Any,
+    brokers: BrokerList,
 ) -> None:
     """Allow USER to perform OPERATIONS on a resource.
 
@@ -241,7 +241,7 @@ def remove(
     deny: bool,
     host: str,
     yes: bool,
-    brokers: Any,
+    brokers: BrokerList,
     output: str,
 ) -> None:
     """Remove all ACLs of USER, or only those that match OPERATIONS, KIND and NAME."""
@@ -274,7 +274,7 @@ def remove(
 @click.argument("name", required=False)
 @click.option("--host", default="", help="Check for a client at this IP address.")
 @brokers_option
-def check(user: str, operation: str, kind: str, name: str | None, host: str, brokers: Any) -> int:
+def check(user: str, operation: str, kind: str, name: str | None, host: str, brokers: BrokerList) -> int:
     """Check whether USER is authorized to perform OPERATION on a resource, and show the deciding ACL.
     Exits with status 10 if not."""
     from nebula.cluster.access import acls as rules

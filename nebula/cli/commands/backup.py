@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from nebula.cli import advice, names
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
 
@@ -93,7 +93,13 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
 @bucket_options
 @brokers_option
 def create(
-    place: str, topics: tuple[str, ...], keep: int, strict: bool, s3_keys_file: str | None, s3_role: bool, brokers: Any
+    place: str,
+    topics: tuple[str, ...],
+    keep: int,
+    strict: bool,
+    s3_keys_file: str | None,
+    s3_role: bool,
+    brokers: BrokerList,
 ) -> None:
     """Back up the cluster to PLACE: a directory, a file whose name ends with .tar, or s3://BUCKET/PREFIX.
 
@@ -225,7 +231,7 @@ def restore(
     dry_run: bool,
     s3_keys_file: str | None,
     s3_role: bool,
-    brokers: Any,
+    brokers: BrokerList,
 ) -> None:
     """Restore the backup in PLACE into a running cluster, which must not have these topics.
 
@@ -322,7 +328,7 @@ def _names(wishes: list[TopicToRestore]) -> list[str]:
     return [name if name == into else f"{name} as {into}" for name, into in wishes]
 
 
-def _cluster_id(brokers: Any) -> str:
+def _cluster_id(brokers: BrokerList) -> str:
     with connect(brokers) as client:
         return client.cluster_id() or ""
 

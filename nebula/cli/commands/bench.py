@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import SuggestingGroup
 from nebula.cli.output import output_option, progress, show_one
 
 if TYPE_CHECKING:
     from concurrent.futures import Future
+
+    from nebula.client import NebulaClient
 
 SIZE = click.option(
     "-s", "--size", default=100, show_default=True, type=click.IntRange(1, 1_000_000), help="Bytes per record."
@@ -40,7 +42,7 @@ def bench() -> None:
 @click.option("-z", "--compression", type=click.Choice(["gzip", "snappy", "lz4", "zstd"]), help="Compress the records.")
 @brokers_option
 @output_option
-def publish(topic: str, count: int, size: int, compression: str | None, brokers: Any, output: str) -> None:
+def publish(topic: str, count: int, size: int, compression: str | None, brokers: BrokerList, output: str) -> None:
     """Publish to TOPIC as fast as possible. TOPIC defaults to bench, and is created if needed.
     A quorum acknowledges every record."""
     value = os.urandom(size)
@@ -60,7 +62,7 @@ def publish(topic: str, count: int, size: int, compression: str | None, brokers:
     show_one(_rates(count, size, seconds), output)
 
 
-def _begin(client: Any, topic: str, value: bytes) -> None:
+def _begin(client: NebulaClient, topic: str, value: bytes) -> None:
     """Warm up: create the topic, find its leaders and open connections.
     With authentication, topics are not created automatically."""
     from nebula.errors import TopicExists
@@ -85,7 +87,7 @@ def _rates(count: int, size: int, seconds: float) -> dict[str, Any]:
 @click.option("-n", "--count", type=click.IntRange(1), help="Maximum number of records.")
 @brokers_option
 @output_option
-def consume(topic: str, count: int | None, brokers: Any, output: str) -> None:
+def consume(topic: str, count: int | None, brokers: BrokerList, output: str) -> None:
     """Consume TOPIC (default: bench) from the beginning to its current end as fast as possible."""
     with connect(brokers) as client:
         there = sum(high - low for low, high in client.offsets(topic).values())
@@ -117,7 +119,7 @@ def consume(topic: str, count: int | None, brokers: Any, output: str) -> None:
 @SIZE
 @brokers_option
 @output_option
-def latency(topic: str, rate: int, seconds: float, size: int, brokers: Any, output: str) -> None:
+def latency(topic: str, rate: int, seconds: float, size: int, brokers: BrokerList, output: str) -> None:
     """Publish at a fixed rate, and print percentiles of the time until each record is acknowledged.
 
     Latency is measured from the time when a record is due, not when it is sent,

@@ -8,7 +8,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import context_files, names
-from nebula.cli.cluster import BrokersParameter
+from nebula.cli.cluster import BrokerList, BrokersParameter
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, show
 
@@ -58,7 +58,7 @@ def check_context_name(name: str) -> None:
 )
 @click.option("--user", help="Authenticate as this user.")
 @click.option("--password-file", help="File that contains the user's password.")
-def add(name: str, brokers: list[tuple[str, int]], ca: str | None, user: str | None, password_file: str | None) -> None:
+def add(name: str, brokers: BrokerList, ca: str | None, user: str | None, password_file: str | None) -> None:
     """Add the context NAME for the cluster at BROKERS (host:port,...).
     The first context that you add becomes the current one."""
     check_context_name(name)

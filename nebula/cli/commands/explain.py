@@ -14,6 +14,7 @@ from nebula.cli.advice import with_cluster
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import (
     REPORT_TIMEOUT_S,
+    BrokerList,
     brokers_option,
     connect,
     is_nebula,
@@ -33,7 +34,7 @@ from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
     from nebula.broker.monitoring.types import GroupPartition
-    from nebula.client import Moving
+    from nebula.client import Moving, NebulaClient
 
 SHOWN = 10
 """Partitions of a topic that are described one by one."""
@@ -42,7 +43,7 @@ SHOWN = 10
 @click.command()
 @click.argument("name", shell_complete=names.either)
 @brokers_option
-def explain(name: str, brokers: Any) -> None:
+def explain(name: str, brokers: BrokerList) -> None:
     """Explain the state of NAME: a topic, a partition (such as alerts-0) or a consumer group.
 
     Records and in-sync replicas are counted as by `nebula topic describe`.
@@ -73,7 +74,7 @@ def explain(name: str, brokers: Any) -> None:
             raise click.UsageError(f"there is no topic, partition or group {name!r}.{hint}") from none
 
 
-def _is_group(client: Any, name: str) -> bool:
+def _is_group(client: NebulaClient, name: str) -> bool:
     """Whether a group has this name too. A coordinator that is down must not delay the explanation of a topic."""
     try:
         client.describe_group(name, timeout=REPORT_TIMEOUT_S)
@@ -82,7 +83,7 @@ def _is_group(client: Any, name: str) -> bool:
     return True
 
 
-def _config(client: Any, topic: str, name: str) -> str:
+def _config(client: NebulaClient, topic: str, name: str) -> str:
     """The value of a topic's config; empty if there is none, or the user may not describe it."""
     try:
         config = client.topic_configs(topic).get(name)
@@ -95,12 +96,12 @@ def _print(*lines: str) -> None:
     click.echo(with_cluster("\n".join(map(printable, lines))))
 
 
-def _waits_for_restore(client: Any, topic: str) -> bool:
+def _waits_for_restore(client: NebulaClient, topic: str) -> bool:
     """Whether the topic is closed to producers by a restore."""
     return _config(client, topic, "nebula.restoring") == "true"
 
 
-def _topic(client: Any, topic: str, number: int | None, called: _Names) -> Iterator[str]:
+def _topic(client: NebulaClient, topic: str, number: int | None, called: _Names) -> Iterator[str]:
     """Explain the partition `number`, or a whole topic: one summary of its healthy partitions,
     and each of the others individually."""
     (info,) = with_reported_isr(client, [client.describe_topic(topic)], called.by_id)
@@ -141,7 +142,7 @@ def _topic(client: Any, topic: str, number: int | None, called: _Names) -> Itera
         yield f"{len(ill) - SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
-def _partition(client: Any, topic: str, each: Any, called: _Names) -> Iterator[str]:
+def _partition(client: NebulaClient, topic: str, each: Any, called: _Names) -> Iterator[str]:
     number, nodes = each.partition, client.nodes()
     ours = is_nebula(client, nodes)
     known = {node.id for node in nodes if ours or node.running}
@@ -204,7 +205,7 @@ def _describe_move(move: Moving, voters: Sequence[int], running: Container[int],
     return text
 
 
-def _min_isr(client: Any, topic: str) -> int:
+def _min_isr(client: NebulaClient, topic: str) -> int:
     """The topic's min.insync.replicas, or its default if the configs cannot be read."""
     try:
         return int(client.topic_configs(topic, timeout=REPORT_TIMEOUT_S)["min.insync.replicas"].value or 1)
@@ -212,7 +213,7 @@ def _min_isr(client: Any, topic: str) -> int:
         return 1
 
 
-def _held_up(client: Any, tp: TopicPartition) -> Iterator[str]:
+def _held_up(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
     """The open transactions behind which readers wait, the one that they meet first before the others."""
     try:
         found = [
@@ -236,7 +237,7 @@ def _held_up(client: Any, tp: TopicPartition) -> Iterator[str]:
         yield f"read_committed consumers are blocked at offset {first}: {state}. {abort}"
 
 
-def _lost(client: Any, name: str) -> str:
+def _lost(client: NebulaClient, name: str) -> str:
     """Explain that the partition has lost too many disks to hold an election; return an empty string if it has not."""
     report = None
     with leaving_out("whether the partition has lost its disks"):
@@ -270,7 +271,7 @@ def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _N
     )
 
 
-def _group(client: Any, name: str) -> Iterator[str]:
+def _group(client: NebulaClient, name: str) -> Iterator[str]:
     info = client.describe_group(name)
     lags, report = group_lag(client, name)
     states = {
@@ -353,7 +354,7 @@ class _Names:
     """The names of the nodes, and the reassignments, fetched on first use.
     Kafka's brokers, and the nodes of an unresponsive cluster, have only numbers."""
 
-    def __init__(self, client: Any) -> None:
+    def __init__(self, client: NebulaClient) -> None:
         self._client = client
 
     @cached_property

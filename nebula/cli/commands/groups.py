@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names, report_paths
-from nebula.cli.cluster import brokers_option, connect, list_groups
+from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.health import group_lag, total_lag
@@ -20,7 +20,7 @@ from nebula.cli.reports import fetch_report_rows, leaving_out
 from nebula.cli.running import UNHEALTHY
 
 if TYPE_CHECKING:
-    from nebula.client import GroupReset
+    from nebula.client import GroupReset, NebulaClient
 
 WATCH_S = 2.0
 ASKED = 20
@@ -47,7 +47,7 @@ def group() -> None:
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: Any, output: str) -> int:
+def list_(brokers: BrokerList, output: str) -> int:
     """List the groups and their states.
     Exits with status 10 if the list may be incomplete because a coordinator is unavailable."""
     with connect(brokers) as client:
@@ -71,7 +71,7 @@ def _warn_if_incomplete(doubt: str | None) -> int:
 )
 @brokers_option
 @output_option
-def describe(name: str, with_configs: bool, brokers: Any, output: str) -> None:
+def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) -> None:
     """Show the members of the group NAME with their assignments, last heartbeats and connection states,
     and the latest rebalances.
 
@@ -135,7 +135,9 @@ def _show_lag(lags: list[dict[str, Any]], has_members: bool) -> None:
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
 @click.option("--defaults", is_flag=True, help="Change the defaults and limits of all share groups instead.")
 @brokers_option
-def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], defaults: bool, brokers: Any) -> None:
+def alter(
+    name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], defaults: bool, brokers: BrokerList
+) -> None:
     """Change the configs of the group NAME, which does not have to exist yet.
     The changes apply to running members immediately."""
     from nebula.cli.commands.topic_admin import parse_configs
@@ -151,7 +153,7 @@ def alter(name: str | None, configs: tuple[str, ...], unset: tuple[str, ...], de
     click.echo("changed the defaults of share groups" if defaults else f"changed {printable(name)}", err=True)
 
 
-def _check_unset(client: Any, name: str | None, unset: tuple[str, ...]) -> None:
+def _check_unset(client: NebulaClient, name: str | None, unset: tuple[str, ...]) -> None:
     """:raises click.UsageError: a name is unknown. Kafka's protocol accepts the deletion of any name."""
     from nebula.cluster.config_edits import CLUSTER
     from nebula.cluster.configs import BadConfig, find_definition
@@ -172,7 +174,7 @@ def _check_unset(client: Any, name: str | None, unset: tuple[str, ...]) -> None:
 @click.option("-w", "--watch", is_flag=True, help="Refresh every two seconds until Ctrl-C.")
 @brokers_option
 @output_option
-def lag(name: str | None, watch: bool, brokers: Any, output: str) -> int:
+def lag(name: str | None, watch: bool, brokers: BrokerList, output: str) -> int:
     """Show the lag of the group NAME in each partition: in records,
     and as the age in seconds of the next record to consume. The age is `-` if that record is not found within 16 MB
     from each leader.
@@ -195,14 +197,14 @@ def lag(name: str | None, watch: bool, brokers: Any, output: str) -> int:
             time.sleep(WATCH_S)
 
 
-def sums(client: Any, names: list[str]) -> list[dict[str, Any]]:
+def sums(client: NebulaClient, names: list[str]) -> list[dict[str, Any]]:
     """The lag of each group. With many groups, measuring each would take minutes,
     so the coordinators' latest round is used."""
     known = {row["group"]: row for row in _measured(client, len(names))} if len(names) > ASKED else {}
     return [known.get(name) or _sum(client, name) for name in names]
 
 
-def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
+def _measured(client: NebulaClient, wanted: int) -> list[dict[str, Any]]:
     """Return the groups whose lag the coordinators have measured.
     They do so only on demand, so wait briefly for `wanted` groups."""
     from nebula.errors import ClientError
@@ -223,14 +225,14 @@ def _measured(client: Any, wanted: int) -> list[dict[str, Any]]:
         time.sleep(AGAIN_S)
 
 
-def _sum(client: Any, name: str) -> dict[str, Any]:
+def _sum(client: NebulaClient, name: str) -> dict[str, Any]:
     """The lag of a whole group."""
     lags, _report = group_lag(client, name)
     records, seconds = total_lag(lags)
     return {"group": name, "lag": records, "seconds": seconds, "partitions": sum(each.lag >= 0 for each in lags)}
 
 
-def _lags(client: Any, name: str) -> list[dict[str, Any]]:
+def _lags(client: NebulaClient, name: str) -> list[dict[str, Any]]:
     """A row for each partition."""
     return [
         {
@@ -276,7 +278,7 @@ def reset(
     partitions: tuple[int, ...],
     queue: bool,
     yes: bool,
-    brokers: Any,
+    brokers: BrokerList,
     output: str,
 ) -> None:
     """Reset the committed offsets of the group NAME. Stop its members first.
@@ -337,7 +339,7 @@ def _effects(name: str, reset: GroupReset, is_done: bool) -> Iterator[str]:
 @click.argument("name", shell_complete=names.groups)
 @click.option("--yes", is_flag=True, help="Delete the group. Without --yes, only show what would be deleted.")
 @brokers_option
-def delete(name: str, yes: bool, brokers: Any) -> None:
+def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Delete the group NAME and its committed offsets. Stop its members first."""
     with connect(brokers) as client:
         offsets = client.group_offsets(name)
@@ -352,7 +354,7 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
 @click.argument("member")
 @click.option("--yes", is_flag=True, help="Remove the member. Without --yes, only show what would be removed.")
 @brokers_option
-def remove_member(name: str, member: str, yes: bool, brokers: Any) -> None:
+def remove_member(name: str, member: str, yes: bool, brokers: BrokerList) -> None:
     """Remove MEMBER from the group NAME, so that its partitions are reassigned immediately.
     A consumer that is still running rejoins.
 

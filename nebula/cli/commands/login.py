@@ -12,7 +12,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import context_files
-from nebula.cli.cluster import USUAL, brokers_option, trusted
+from nebula.cli.cluster import USUAL, BrokerList, brokers_option, trusted
 from nebula.cli.commands.context import check_context_name
 from nebula.text_files import byte_order_mark
 
@@ -38,7 +38,7 @@ NOT_REPLACED = "no login has created this file, so nothing was saved. Move it, o
 )
 @click.option("--no-switch", is_flag=True, help="Keep the current context. Commands reach this cluster with -b NAME.")
 @brokers_option
-def login(secret_file: str, name: str, no_switch: bool, brokers: list[tuple[str, int]]) -> None:
+def login(secret_file: str, name: str, no_switch: bool, brokers: BrokerList) -> None:
     """Save administrator credentials for a secured cluster.
 
     SECRET_FILE is the file that the nodes were given with --secret-file, or the file `secret` in the data directory of
@@ -84,7 +84,7 @@ def login(secret_file: str, name: str, no_switch: bool, brokers: list[tuple[str,
         click.echo(f"but connecting to the cluster with these credentials failed: {problem}", err=True)
 
 
-def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]], ca: str) -> str:
+def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: str) -> str:
     """Why no node could be asked; empty if one accepts the credentials.
 
     :raises click.ClickException: a node refuses them.
@@ -109,7 +109,7 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: list[tuple[str, in
     return str(problem or "")
 
 
-def _of_cluster(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> tuple[Secret, ...]:
+def _of_cluster(secrets: tuple[Secret, ...], brokers: BrokerList) -> tuple[Secret, ...]:
     """The secrets without the byte-order mark that an editor has added, if the cluster's own file has none.
     Only the cluster knows."""
     from nebula.broker.trust.secret import Secret
@@ -120,7 +120,7 @@ def _of_cluster(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> 
     return plain if mark and _fit(plain, brokers) else secrets
 
 
-def _fit(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> bool:
+def _fit(secrets: tuple[Secret, ...], brokers: BrokerList) -> bool:
     """Whether a node presents a certificate signed by one of these secrets."""
     from nebula.errors import AuthenticationFailed
 
@@ -129,7 +129,7 @@ def _fit(secrets: tuple[Secret, ...], brokers: list[tuple[str, int]]) -> bool:
 
 
 def _refusal(
-    secrets: tuple[Secret, ...], brokers: list[tuple[str, int]], trust: ssl.SSLContext | None = None
+    secrets: tuple[Secret, ...], brokers: BrokerList, trust: ssl.SSLContext | None = None
 ) -> ClientError | None:
     """Why no node lets `admin` in with the password of these secrets; None if one does.
     `trust`: whom to trust instead of the cluster's own authority."""

@@ -20,7 +20,7 @@ from nebula.broker.disk.offline import (
     find_partitions,
     journal_notice,
 )
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
 from nebula.cli.running import UNHEALTHY
@@ -219,7 +219,7 @@ def rescue(
     undecided: bool,
     configs: tuple[str, ...],
     yes: bool,
-    brokers: Any,
+    brokers: BrokerList,
 ) -> None:
     """Publish the records in DIRECTORY (the --data-dir of a stopped node,
     or one partition's directory) to a running cluster.

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from nebula.addresses import text_of
 from nebula.cli import names, replica_moves, report_paths
-from nebula.cli.cluster import ELECTION_S, brokers_option, connect, parse_partition, together, why_silent
+from nebula.cli.cluster import ELECTION_S, BrokerList, brokers_option, connect, parse_partition, together, why_silent
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.upgrade import upgrade_levels
 from nebula.cli.output import format_count, output_option, show, show_one, slowly
@@ -28,6 +28,7 @@ from nebula.errors.words import join_names
 from nebula.levels import DRAIN_ORDER
 
 if TYPE_CHECKING:
+    from nebula.client import NebulaClient
     from nebula.model import TopicPartition
 
 AT = "nebula.cli.commands.members:"
@@ -53,7 +54,7 @@ ALIASES = {
 @brokers_option
 @output_option
 @click.pass_context
-def members(context: click.Context, brokers: list[tuple[str, int]], output: str) -> int:
+def members(context: click.Context, brokers: BrokerList, output: str) -> int:
     """List the cluster's nodes, and whether each is reachable from here.
     Exits with status 10 if there is no controller."""
     if context.invoked_subcommand is None:
@@ -66,13 +67,13 @@ def members(context: click.Context, brokers: list[tuple[str, int]], output: str)
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: list[tuple[str, int]], output: str) -> int:
+def list_(brokers: BrokerList, output: str) -> int:
     """List the cluster's nodes, and whether each is reachable from here.
     Exits with status 10 if there is no controller."""
     return _list(brokers, output)
 
 
-def _list(brokers: list[tuple[str, int]], output: str) -> int:
+def _list(brokers: BrokerList, output: str) -> int:
     with connect(brokers) as client:
         nodes = client.nodes()
         known = replica_moves.members(client)
@@ -113,7 +114,7 @@ def _list(brokers: list[tuple[str, int]], output: str) -> int:
     "--fewer", is_flag=True, help="Lower the replication factor of partitions for which no other node is left."
 )
 @brokers_option
-def drain(node: str, fewer: bool, brokers: Any) -> int:
+def drain(node: str, fewer: bool, brokers: BrokerList) -> int:
     """Move all replicas of NODE, and its vote for the controller, to the other nodes.
     Producers and consumers keep working.
 
@@ -151,7 +152,7 @@ def drain(node: str, fewer: bool, brokers: Any) -> int:
     return 0
 
 
-def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: bool) -> WantedReplicas:
+def _moves_off(client: NebulaClient, known: list[NamedNode], which: NamedNode, fewer: bool) -> WantedReplicas:
     """Plan the moves that empty a node. :raises click.ClickException: some partitions have nowhere to go."""
     others = [each.id for each in known if each.up and not each.drained and each != which]
     moves, stuck = plan_drain(
@@ -168,7 +169,7 @@ def _moves_off(client: Any, known: list[NamedNode], which: NamedNode, fewer: boo
     return moves
 
 
-def _mark_drained(client: Any, known: list[NamedNode], which: NamedNode) -> bool:
+def _mark_drained(client: NebulaClient, known: list[NamedNode], which: NamedNode) -> bool:
     """Keep new replicas off the node.
     Return False if the cluster cannot do that, or this user may only reassign partitions."""
     with suppress(NotAuthorised):
@@ -183,12 +184,12 @@ def _mark_drained(client: Any, known: list[NamedNode], which: NamedNode) -> bool
     return False
 
 
-def _controller_voters(client: Any) -> list[int]:
+def _controller_voters(client: NebulaClient) -> list[int]:
     """The ids of the controller's voters; empty if its leader does not respond."""
     return next((quorum.voters for quorum in client.quorums([("__cluster_metadata", 0)]).values()), [])
 
 
-def _wait_for_vote_to_move(client: Any, which: NamedNode) -> None:
+def _wait_for_vote_to_move(client: NebulaClient, which: NamedNode) -> None:
     with slowly(
         f"{which.name} is still a controller voter. Its vote moves once all other voters are running; waiting ..."
     ):
@@ -202,7 +203,7 @@ def _wait_for_vote_to_move(client: Any, which: NamedNode) -> None:
 @click.command()
 @click.argument("node", shell_complete=names.nodes)
 @brokers_option
-def undrain(node: str, brokers: Any) -> None:
+def undrain(node: str, brokers: BrokerList) -> None:
     """Return the drained NODE to service, so that it gets replicas of new topics.
     `nebula members balance` moves existing ones to it."""
     with connect(brokers) as client:
@@ -250,7 +251,7 @@ def _rate(_context: click.Context, _parameter: click.Parameter, text: str | None
 @click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
 @output_option
-def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brokers: Any, output: str) -> None:
+def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brokers: BrokerList, output: str) -> None:
     """Balance replicas and leaders across all nodes that are not drained, for example after adding a node.
 
     After growing a cluster to three nodes, add --replicas 3. Producers and consumers keep working.
@@ -292,7 +293,9 @@ def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brok
         click.echo("the cluster is balanced" + ("; the leaders will change within seconds" if moves else ""), err=True)
 
 
-def _bytes_to_copy(client: Any, now: WantedReplicas, moves: WantedReplicas) -> dict[TopicPartition, int | None]:
+def _bytes_to_copy(
+    client: NebulaClient, now: WantedReplicas, moves: WantedReplicas
+) -> dict[TopicPartition, int | None]:
     """Estimate what each move copies; None if its size is unknown. Moves that only reorder replicas are left out."""
     added = {tp: len(set(goal) - set(now[tp])) for tp, goal in moves.items()}
     topics = sorted({tp.topic for tp in moves if added[tp]})
@@ -325,7 +328,7 @@ def _balance_rows(known: list[NamedNode], before: WantedReplicas, after: WantedR
 @click.command()
 @click.option("--yes", is_flag=True, help="Move the replicas. Without --yes, only show the plan.")
 @brokers_option
-def spread(yes: bool, brokers: Any) -> int:
+def spread(yes: bool, brokers: BrokerList) -> int:
     """Spread each partition's replicas across racks, and across machines that run worker nodes.
     New topics are spread automatically.
 
@@ -363,7 +366,7 @@ def spread(yes: bool, brokers: Any) -> int:
     "--yes", is_flag=True, help="Remove the node or, with --expel, rotate the secret. Without --yes, only check."
 )
 @brokers_option
-def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
+def remove(node: str, expel: bool, yes: bool, brokers: BrokerList) -> int:
     """Remove NODE from the cluster permanently.
     It must be stopped and have no replicas; `nebula members drain` moves them.
 
@@ -387,7 +390,7 @@ def remove(node: str, expel: bool, yes: bool, brokers: Any) -> int:
     return 0
 
 
-def _expel(node: str, yes: bool, brokers: Any) -> int:
+def _expel(node: str, yes: bool, brokers: BrokerList) -> int:
     """Lock a node out, and say what is left to do."""
     from nebula.cli.commands.secret import replace
 
@@ -409,7 +412,7 @@ def _expel(node: str, yes: bool, brokers: Any) -> int:
 @click.argument("partition", required=False, type=click.IntRange(0, (1 << 31) - 1))
 @brokers_option
 @output_option
-def leader(topic: str | None, partition: int | None, brokers: list[tuple[str, int]], output: str) -> None:
+def leader(topic: str | None, partition: int | None, brokers: BrokerList, output: str) -> None:
     """Show the controller or, if TOPIC is given, the leader of one PARTITION (default: 0).
     `orders-2` is the same as `orders 2`."""
     with connect(brokers) as client:

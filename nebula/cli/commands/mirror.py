@@ -18,7 +18,7 @@ import click
 from nebula.broker.mirrors.comparison import obstacle_details
 from nebula.cli import report_paths
 from nebula.cli.advice import with_cluster
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.schedules import promotion_state, reconcile_and_report
 from nebula.cli.output import format_count, output_option, printable, show, show_one, table
@@ -31,6 +31,7 @@ from nebula.records.schedules import schedule_topic, target_of
 
 if TYPE_CHECKING:
     from nebula.broker.mirrors.types import MirroredPartitionStatus, MirrorStatus
+    from nebula.client import NebulaClient
 
 AT = "nebula.cli.commands.mirror:"
 COMMANDS = {
@@ -58,7 +59,7 @@ def mirror() -> None:
     """Follow a Kafka or Nebula cluster with the same offsets, and take over from it."""
 
 
-def _report(client: Any, path: ReportPath[ReportT], feature: str) -> ReportT:
+def _report(client: NebulaClient, path: ReportPath[ReportT], feature: str) -> ReportT:
     """:raises ClickException: the cluster does not have that report, or refuses it."""
     from nebula.client.reports import UnknownReport, require_report
 
@@ -72,7 +73,7 @@ def _report(client: Any, path: ReportPath[ReportT], feature: str) -> ReportT:
     return report
 
 
-def _mirrors(client: Any, name: str | None = None) -> list[MirrorStatus]:
+def _mirrors(client: NebulaClient, name: str | None = None) -> list[MirrorStatus]:
     """The status of one mirror, or of all. :raises ClickException: there is no such mirror, or the cluster refuses."""
     report = _report(client, report_paths.MIRRORS, "mirrors")
     found = [each for each in report["mirrors"] if name in (None, each["name"])]
@@ -82,7 +83,7 @@ def _mirrors(client: Any, name: str | None = None) -> list[MirrorStatus]:
     return found
 
 
-def _order(client: Any, order: str, **fields: Any) -> None:
+def _order(client: NebulaClient, order: str, **fields: Any) -> None:
     """Send an order to the first node that can be reached. All of them can be repeated."""
     nodes = sorted(client.nodes(), key=lambda node: not node.running)
     for node in nodes:
@@ -113,7 +114,7 @@ def _order(client: Any, order: str, **fields: Any) -> None:
     "--readopt", is_flag=True, help="Also follow the matching topics that were promoted earlier, and close them."
 )
 @brokers_option
-def create(name: str, topics: str, groups: str, access: bool, users: bool, readopt: bool, brokers: Any) -> None:
+def create(name: str, topics: str, groups: str, access: bool, users: bool, readopt: bool, brokers: BrokerList) -> None:
     """Follow the source NAME of the nodes' --sources-file. Run it again to change the options.
 
     Consumers can read mirrored topics, and producers are refused until `nebula mirror promote`.
@@ -133,7 +134,7 @@ def create(name: str, topics: str, groups: str, access: bool, users: bool, reado
 @click.option("--partitions", is_flag=True, help="Show a row for each partition instead of each topic.")
 @brokers_option
 @output_option
-def status(name: str | None, partitions: bool, brokers: Any, output: str) -> None:
+def status(name: str | None, partitions: bool, brokers: BrokerList, output: str) -> None:
     """List the mirrors, or show the topics of the mirror NAME, its errors, and what a promotion would wait for."""
     with connect(brokers) as client:
         mirrors = _mirrors(client, name)
@@ -229,7 +230,7 @@ def _last_known_lag(found: MirrorStatus) -> str:
 @accept_option
 @brokers_option
 @output_option
-def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], brokers: Any, output: str) -> None:
+def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], brokers: BrokerList, output: str) -> None:
     """Compare the mirror NAME with its source, as `promote` does, and leave it running.
 
     The comparison covers log starts, ends, leader epochs, the offsets of groups, and the configs that decide what a
@@ -278,7 +279,7 @@ def verify(name: str, records: bool, running: bool, accept: tuple[str, ...], bro
 )
 @accept_option
 @brokers_option
-def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, ...], brokers: Any) -> None:
+def promote(name: str, now: bool, wait: float, fence: bool, accept: tuple[str, ...], brokers: BrokerList) -> None:
     """Make the topics of the mirror NAME ordinary ones. First stop the source's producers and consumers.
 
     The command waits until the comparison of `nebula mirror verify` finds no difference, no known loss and no active
@@ -336,7 +337,7 @@ def _signals_as_interrupts() -> Iterator[None]:
         yield
 
 
-def _promoted_targets(client: Any, mirror: MirrorStatus) -> list[str]:
+def _promoted_targets(client: NebulaClient, mirror: MirrorStatus) -> list[str]:
     """The topics of a promoted mirror that have schedule topics. Those that a restore is filling are not its own."""
     targets = {name: target_of(name) for name in client.topics(internal=True) if target_of(name)}
     return [
@@ -357,7 +358,7 @@ def _note_lagging_topics(mirror: MirrorStatus) -> None:
         click.echo(f"note: the last records of {shown} may not have been copied. {advice}", err=True)
 
 
-def _note_paused_schedules(client: Any, mirror: MirrorStatus) -> None:
+def _note_paused_schedules(client: NebulaClient, mirror: MirrorStatus) -> None:
     """Name the schedules that a restore has left to this mirror, and that it has not adopted.
     They stay paused, because the source may still deliver them."""
     adopted = {row["topic"] for row in mirror["partitions"]}
@@ -370,7 +371,7 @@ def _note_paused_schedules(client: Any, mirror: MirrorStatus) -> None:
         click.echo(f"not verified: whether schedules are still paused ({failed.text or failed.what})", err=True)
 
 
-def _reserve_schema_ids(client: Any, partitions: Iterable[MirroredPartitionStatus]) -> None:
+def _reserve_schema_ids(client: NebulaClient, partitions: Iterable[MirroredPartitionStatus]) -> None:
     """If the registry is among these partitions, skip the IDs that its source may have given out."""
     from nebula.backup.schema_ids import reserve_schema_ids
     from nebula.schemas.store import SCHEMAS_TOPIC
@@ -382,7 +383,7 @@ def _reserve_schema_ids(client: Any, partitions: Iterable[MirroredPartitionStatu
         click.echo(f"warning: the IDs of schemas that were not copied may be given out again: {failed}", err=True)
 
 
-def _await_nodes(client: Any, topics: Iterable[str]) -> None:
+def _await_nodes(client: NebulaClient, topics: Iterable[str]) -> None:
     """Wait until the nodes have reconciled these schedule topics, and print the results.
 
     :raises ClickException: records are lost, or the nodes need longer.
@@ -407,7 +408,7 @@ def _await_nodes(client: Any, topics: Iterable[str]) -> None:
 class SourceFence(AbstractContextManager["SourceFence"]):
     """Fences the source if that is wanted, and opens it again if the block ends without a promotion."""
 
-    def __init__(self, client: Any, name: str, is_wanted: bool) -> None:
+    def __init__(self, client: NebulaClient, name: str, is_wanted: bool) -> None:
         self._client, self._name, self._is_wanted = client, name, is_wanted
         self.topics: set[str] = set()
 
@@ -447,7 +448,7 @@ class MirroredSchedules:
     From level 7 on, the nodes hold and reconcile them, and the command only waits for that.
     """
 
-    def __init__(self, client: Any) -> None:
+    def __init__(self, client: NebulaClient) -> None:
         self._client = client
         self._held: dict[str, list[int | None]] = {}
         """By target, the ends of its partitions when its schedule topic was last held."""
@@ -480,13 +481,17 @@ class MirroredSchedules:
         reconcile_and_report(self._client, list(self._held), failures)
 
 
-def _promotion_report(client: Any, name: str) -> list[str]:
+def _promotion_report(client: NebulaClient, name: str) -> list[str]:
     (found,) = _mirrors(client, name)
     return found.get("report", []) if found["state"] == "promoted" else []
 
 
 def _promote_when_ready(
-    client: Any, found: MirrorStatus, wait: float, terms: dict[str, Any], observers: Iterable[Callable[[Any], None]]
+    client: NebulaClient,
+    found: MirrorStatus,
+    wait: float,
+    terms: dict[str, Any],
+    observers: Iterable[Callable[[Any], None]],
 ) -> MirrorStatus:
     """Repeat the request for a promotion until it is done. Return the last status before it.
 
@@ -538,7 +543,7 @@ def _topics(found: MirrorStatus) -> str:
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Delete the mirror. Without --yes, only show what would be done.")
 @brokers_option
-def delete(name: str, yes: bool, brokers: Any) -> None:
+def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Stop and delete the mirror NAME. Its topics keep their records, and become ordinary ones."""
     with connect(brokers) as client:
         (found,) = _mirrors(client, name)

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, show
 from nebula.cluster.config_units import plain_rate
@@ -47,7 +47,7 @@ def _entity(user: str | None, client: str | None, ip: str | None) -> dict[str, s
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: Any, output: str) -> None:
+def list_(brokers: BrokerList, output: str) -> None:
     """List all quotas."""
     with connect(brokers) as client:
         found = client.quotas()
@@ -70,7 +70,7 @@ def list_(brokers: Any, output: str) -> None:
 @click.argument("values", nargs=-1, required=True, metavar="QUOTA=NUMBER...")
 @entity_options
 @brokers_option
-def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: Any) -> None:
+def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: BrokerList) -> None:
     """Set one or more quotas as QUOTA=NUMBER.
 
     For users and client ids: producer_byte_rate and consumer_byte_rate (bytes per second, such as 10m),
@@ -96,7 +96,7 @@ def set_(values: tuple[str, ...], user: str | None, client: str | None, ip: str 
 @click.argument("names", nargs=-1, metavar="[QUOTA...]")
 @entity_options
 @brokers_option
-def remove(names: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: Any) -> None:
+def remove(names: tuple[str, ...], user: str | None, client: str | None, ip: str | None, brokers: BrokerList) -> None:
     """Remove the named quotas, or all quotas, of a user, client id or IP address."""
     entity = _entity(user, client, ip)
     with connect(brokers) as connected:

@@ -15,7 +15,7 @@ import click
 from nebula.broker.http.console.merged_events import Bundle, Bundles
 from nebula.broker.monitoring.types import Event
 from nebula.cli import names, report_paths
-from nebula.cli.cluster import brokers_option, connect, ignored_http, parse_partition
+from nebula.cli.cluster import BrokerList, brokers_option, connect, ignored_http, parse_partition
 from nebula.cli.output import cell, output_option, show
 from nebula.cli.reports import fetch_report, further_report
 from nebula.errors import ClientError
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from nebula.broker.http.console.responses.cluster import NodeRow
     from nebula.broker.http.console.responses.events import EventGap
     from nebula.broker.http.console.responses.partitions import PartitionDetails, ReplicaSeen
+    from nebula.client import NebulaClient
 
 PAGE = 500
 
@@ -35,7 +36,7 @@ PAGE = 500
 @ignored_http
 @brokers_option
 @output_option
-def raft(group: str | None, watch: bool, internal: bool, brokers: Any, output: str) -> int:
+def raft(group: str | None, watch: bool, internal: bool, brokers: BrokerList, output: str) -> int:
     """Show the role, term and commit offset of each replica of GROUP (a partition such as alerts-0, or a
     topic; default: all)."""
     with connect(brokers) as client:
@@ -52,7 +53,7 @@ def raft(group: str | None, watch: bool, internal: bool, brokers: Any, output: s
     return 0
 
 
-def replicas(client: Any, group: str | None, internal: bool) -> list[dict[str, Any]]:
+def replicas(client: NebulaClient, group: str | None, internal: bool) -> list[dict[str, Any]]:
     """A row for each replica. Values that its node has not reported are None."""
     query: dict[str, Any] = {"rows": PAGE, "internal": "1"} if internal else {"rows": PAGE}
     if group is not None:
@@ -136,7 +137,9 @@ def as_line(event: Event) -> str:
     return "  ".join((clock(event["ts"]), *(f"{name}={cell(value)}" for name, value in rest.items())))
 
 
-def follow(client: Any, group: str | None, as_json: bool, sleep: Callable[[float], object] = time.sleep) -> NoReturn:
+def follow(
+    client: NebulaClient, group: str | None, as_json: bool, sleep: Callable[[float], object] = time.sleep
+) -> NoReturn:
     """Print what happens until Ctrl-C. With a group, or for programs, event by event; else a line for each cause."""
     event_id, causes, states, lost = "", Causes(), dict[str, str](), False
     while True:

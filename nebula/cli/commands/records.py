@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect, named, parse_partition
+from nebula.cli.cluster import BrokerList, brokers_option, connect, named, parse_partition
 from nebula.cli.output import format_count, printable, progress
 from nebula.cli.record_lines import (
     JsonPublisher,
@@ -37,7 +37,7 @@ from nebula.records.lines import format_line
 from nebula.text_files import UnclearText
 
 if TYPE_CHECKING:
-    from nebula.client import Message
+    from nebula.client import Message, NebulaClient
     from nebula.client.core.client import GroupProtocol
     from nebula.model import TopicPartition
 
@@ -128,7 +128,7 @@ def produce(
     null: bool,
     by_key: bool,
     normalize_json: bool | None,
-    brokers: list[tuple[str, int]],
+    brokers: BrokerList,
 ) -> None:
     """Publish each line of FILE (default: standard input) to TOPIC. Exits once a quorum has all records on disk.
 
@@ -176,7 +176,7 @@ def produce(
         _print_notices(publisher, chose_spelling=normalize_json is not None)
 
 
-def _is_missing(client: Any, topic: str) -> bool:
+def _is_missing(client: NebulaClient, topic: str) -> bool:
     from nebula.errors import NoSuchTopic, NotAuthorised
 
     try:
@@ -289,7 +289,7 @@ def consume(
     raw: bool,
     decode: bool | None,
     as_declared: bool | None,
-    brokers: list[tuple[str, int]],
+    brokers: BrokerList,
 ) -> None:
     """Print the records of one or more TOPICs, then wait for new ones until Ctrl-C. Use -n or -e to stop earlier.
 
@@ -345,7 +345,7 @@ class DecodedBytes(bytes):
 
 
 def _decoded(
-    client: Any, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
+    client: NebulaClient, records: Iterator[Message], own_schemas_only: bool, as_declared: bool | None
 ) -> Iterator[Message]:
     """Records whose keys and values are decoded by their schemas, and remember their stored sizes."""
     from nebula.cli.commands.schemas import decoded_records
@@ -364,7 +364,7 @@ def _decoded(
         yield record
 
 
-def _goal(client: Any, topics: Iterable[str], partitions: list[int] | None) -> int:
+def _goal(client: NebulaClient, topics: Iterable[str], partitions: list[int] | None) -> int:
     """How many records there are, for a progress bar. On a terminal the records themselves are the progress."""
     return sum(
         high - low
@@ -374,7 +374,7 @@ def _goal(client: Any, topics: Iterable[str], partitions: list[int] | None) -> i
     )
 
 
-def _tell_missing(client: Any, topics: Iterable[str]) -> None:
+def _tell_missing(client: NebulaClient, topics: Iterable[str]) -> None:
     """Warn about topics that do not exist. The name may be mistyped, and a group would wait for it forever."""
     known = client.topics(internal=True)
     for topic in topics:
@@ -467,7 +467,7 @@ def newest_of(text: str) -> int | None:
 
 
 def newest(
-    client: Any, topics: Sequence[str], partitions: list[int] | None, count: int
+    client: NebulaClient, topics: Sequence[str], partitions: list[int] | None, count: int
 ) -> tuple[list[Message], dict[TopicPartition, int]]:
     """The last `count` records of all partitions together, in the order of their times;
     and where each partition continues."""

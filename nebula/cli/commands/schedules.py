@@ -6,12 +6,12 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from nebula.cli.celery_priorities import note_priority_topics
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.records import parse_header
 from nebula.cli.output import output_option, printable, show
@@ -21,6 +21,9 @@ from nebula.cluster.configs import PROMOTION, UNFINISHED
 from nebula.errors import ClientError, InvalidArgument, NotAuthorised
 from nebula.errors.words import format_count
 from nebula.records.schedules import MAX_ID_BYTES, schedule_topic, target_of
+
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
 
 AT = "nebula.cli.commands.schedules:"
 COMMANDS = {
@@ -66,7 +69,7 @@ def create(
     cron: str | None,
     zone: str | None,
     every: str | None,
-    brokers: Any,
+    brokers: BrokerList,
 ) -> None:
     """Schedule a record for TOPIC. It replaces the pending schedule with this ID.
 
@@ -93,7 +96,7 @@ def create(
 @click.argument("topic", required=False)
 @brokers_option
 @output_option
-def status(topic: str | None, brokers: Any, output: str) -> int:
+def status(topic: str | None, brokers: BrokerList, output: str) -> int:
     """Show how many scheduled records of TOPIC, or of each topic, are pending and late.
 
     The exit status is 1 if the delivery of a topic is failing, or its state is unknown.
@@ -121,7 +124,7 @@ def status(topic: str | None, brokers: Any, output: str) -> int:
 @click.option("--limit", type=click.IntRange(1, 1000), default=100, metavar="N", help="List at most N schedules (100).")
 @brokers_option
 @output_option
-def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
+def list_(topic: str, limit: int, brokers: BrokerList, output: str) -> int:
     """List the pending schedules of TOPIC that are due first, with the rules of those that recur.
 
     This needs the permission to read TOPIC.
@@ -146,7 +149,7 @@ def list_(topic: str, limit: int, brokers: Any, output: str) -> int:
 @click.argument("topic")
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @brokers_option
-def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
+def cancel(topic: str, ids: tuple[str, ...], brokers: BrokerList) -> None:
     """Cancel the schedules of TOPIC with these IDs, which discards their records and ends their recurrence.
 
     An unknown ID is not an error. Give a binary ID as `nebula schedule list` prints it.
@@ -161,7 +164,7 @@ def cancel(topic: str, ids: tuple[str, ...], brokers: Any) -> None:
     click.echo(f"cancelled in {topic}, if pending: {printable(', '.join(ids))}", err=True)
 
 
-def _cancel_escaped(client: Any, topic: str, shown: set[str]) -> None:
+def _cancel_escaped(client: NebulaClient, topic: str, shown: set[str]) -> None:
     """Cancel the schedules whose IDs `list` prints like this. Its escapes are ambiguous, so the IDs are looked up."""
     name = schedule_topic(topic)
     with suppress(NotAuthorised):  # then this user has not listed them either
@@ -169,7 +172,7 @@ def _cancel_escaped(client: Any, topic: str, shown: set[str]) -> None:
             client.publish(name, key, None)
 
 
-def pending_counts(client: Any, topic: str | None = None) -> dict[str, int | None]:
+def pending_counts(client: NebulaClient, topic: str | None = None) -> dict[str, int | None]:
     """The number of pending schedules of each topic that may have any; None where it is unknown."""
     targets = [
         target for name in client.topics(internal=True) if (target := target_of(name)) and topic in (None, target)
@@ -184,7 +187,7 @@ def pending_counts(client: Any, topic: str | None = None) -> dict[str, int | Non
 @click.command()
 @click.argument("topic")
 @brokers_option
-def reconcile(topic: str, brokers: Any) -> None:
+def reconcile(topic: str, brokers: BrokerList) -> None:
     """Compare the schedules of TOPIC with its records, so that each is delivered once, and resume the deliveries.
 
     A restore and a promotion do this themselves.
@@ -201,13 +204,13 @@ def reconcile(topic: str, brokers: Any) -> None:
     click.echo(f"the schedules of {topic} are reconciled", err=True)
 
 
-def promotion_state(client: Any, topic: str) -> str:
+def promotion_state(client: NebulaClient, topic: str) -> str:
     """The config `PROMOTION` of a topic that is not mirrored."""
     configs = client.topic_configs(topic)
     return configs[PROMOTION].value or "" if PROMOTION in configs and not configs["nebula.mirror"].value else ""
 
 
-def reconcile_and_report(client: Any, targets: Sequence[str], earlier_failures: Sequence[str] = ()) -> None:
+def reconcile_and_report(client: NebulaClient, targets: Sequence[str], earlier_failures: Sequence[str] = ()) -> None:
     """Reconcile the schedules of these topics.
 
     :raises ClickException: some records may not be delivered exactly once.

@@ -20,7 +20,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import context_files
-from nebula.cli.cluster import USUAL, brokers_option, connect, login, named, trusted
+from nebula.cli.cluster import USUAL, BrokerList, brokers_option, connect, login, named, trusted
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.ports import Ports
@@ -82,7 +82,7 @@ def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
     )
     @brokers_option
     @wraps(command)
-    def with_ask(registry: str | None, brokers: list[tuple[str, int]], **more: Any) -> None:
+    def with_ask(registry: str | None, brokers: BrokerList, **more: Any) -> None:
         if registry and not re.match(r"https?://[!-~]+$", registry):
             raise click.UsageError(f"--registry {registry}: expected a URL such as http://127.0.0.1:8001")
         if not registry:
@@ -98,7 +98,7 @@ def asks_registry(command: Callable[..., None]) -> Callable[..., None]:
     return with_ask
 
 
-def _adopt_context(brokers: list[tuple[str, int]]) -> None:
+def _adopt_context(brokers: BrokerList) -> None:
     """If the cluster requires authentication or TLS and has a context, take the credentials from that,
     as all other commands do."""
     from nebula.errors import ClientError

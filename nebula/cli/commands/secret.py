@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import context_files, report_paths
-from nebula.cli.cluster import REPORT_TIMEOUT_S, TIMES, brokers_option, connect, together
+from nebula.cli.cluster import REPORT_TIMEOUT_S, TIMES, BrokerList, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.login import has_own_authority
 from nebula.cli.reports import fetch_report
@@ -21,6 +21,7 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
     from nebula.broker.trust.secret import Secret
+    from nebula.client import NebulaClient
 
 AT = "nebula.cli.commands.secret:"
 COMMANDS = {
@@ -38,7 +39,7 @@ def secret() -> None:
 @click.command()
 @click.option("--yes", is_flag=True, help="Rotate the secret. Without --yes, only show what would be done.")
 @brokers_option
-def rotate(yes: bool, brokers: Any) -> None:
+def rotate(yes: bool, brokers: BrokerList) -> None:
     """Rotate the secret on all nodes without downtime. Keys, certificates and tokens change with it.
 
     You may interrupt the command and rerun it: the nodes continue the rotation by themselves.
@@ -52,7 +53,7 @@ def rotate(yes: bool, brokers: Any) -> None:
 
 @click.command()
 @brokers_option
-def certificate(brokers: Any) -> None:
+def certificate(brokers: BrokerList) -> None:
     """Print the CA certificate that clients must trust. The certificate is not confidential."""
     with connect(brokers) as client:
         report = fetch_report(client, report_paths.SECURITY, timeout=None)
@@ -73,7 +74,7 @@ PAUSE_S, MAX_PAUSE_S = 0.3, 4.0
 """The initial and the maximum interval between progress checks. It grows while no node responds."""
 
 
-def replace(brokers: Any, expelled: int | None = None) -> None:
+def replace(brokers: BrokerList, expelled: int | None = None) -> None:
     """Rotate the cluster secret, and wait until all nodes have done so.
 
     :param expelled: the ID of a node that must not get the new secret.
@@ -131,7 +132,7 @@ def _begun(path: str) -> Secret | None:
     return None
 
 
-def _order(client: Any, path: str, expelled: int | None) -> Secret:
+def _order(client: NebulaClient, path: str, expelled: int | None) -> Secret:
     """Order it of one node. Returned is the new secret. :raises ClientError: no node takes the order."""
     from nebula.broker.trust.secret import generate_next_secret
 
@@ -152,7 +153,7 @@ def _order(client: Any, path: str, expelled: int | None) -> Secret:
     return new
 
 
-def _standing(client: Any, expelled: int | None, timeout: float) -> dict[int, SecurityReport]:
+def _standing(client: NebulaClient, expelled: int | None, timeout: float) -> dict[int, SecurityReport]:
     """The security report of each node that responds and is not being expelled."""
 
     def one(node: Any) -> SecurityReport | None:
@@ -169,7 +170,7 @@ def _names(reports: Mapping[int, SecurityReport]) -> set[str | None]:
     return {name for report in reports.values() for name in (report["secret"], *report["accepts"])}
 
 
-def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
+def _wait(brokers: BrokerList, new: Secret, expelled: int | None) -> None:
     """Wait until all nodes have one secret. :raises click.ClickException: it takes too long."""
     until, pause, missing = time.monotonic() + ROTATION_TIMEOUT_S, PAUSE_S, ""
     while time.monotonic() < until:
@@ -192,7 +193,7 @@ def _wait(brokers: Any, new: Secret, expelled: int | None) -> None:
     )
 
 
-def _again(client: Any, new: Secret, expelled: int | None, reports: Mapping[int, SecurityReport]) -> None:
+def _again(client: NebulaClient, new: Secret, expelled: int | None, reports: Mapping[int, SecurityReport]) -> None:
     """Repeat the order, because the node that had it failed before passing it on.
 
     :raises click.ClickException: someone else has replaced the secret.

@@ -14,7 +14,7 @@ import click
 from attrs import define
 
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.commands.records import as_declared_option, parse_start
 from nebula.cli.output import cell, format_count, printable
 from nebula.errors.client import RecordSchemaMismatch
@@ -114,7 +114,7 @@ def sql(
     yes: bool,
     s3_keys_file: str | None,
     s3_role: bool,
-    brokers: Any,
+    brokers: BrokerList,
 ) -> None:
     """Run QUERY (- for standard input) in DuckDB's SQL dialect.
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from nebula.cli import names, replica_moves, report_paths
-from nebula.cli.cluster import brokers_option, connect, together
+from nebula.cli.cluster import BrokerList, brokers_option, connect, together
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.reports import fetch_report, leaving_out, reports_by_node
@@ -60,7 +60,7 @@ timeout_option = click.option(
 @timeout_option
 @brokers_option
 @output_option
-def check(timeout: float, brokers: Any, output: str) -> int:
+def check(timeout: float, brokers: BrokerList, output: str) -> int:
     """Make each node write, list, read and delete a test object, and verify that its store is the cluster's.
 
     Leaders also look for missing and truncated objects, and download a few. Exits with status 10 if there is a
@@ -141,7 +141,7 @@ def _check_node(client: NebulaClient, node: replica_moves.NamedNode, timeout: fl
 )
 @timeout_option
 @brokers_option
-def adopt(accept_missing: bool, timeout: float, brokers: Any) -> None:
+def adopt(accept_missing: bool, timeout: float, brokers: BrokerList) -> None:
     """Make the bucket that all nodes now have as --tier the cluster's, so that they upload and delete there.
 
     This is a step of a move to another bucket. It is refused unless the bucket lists objects for all records that are
@@ -191,7 +191,7 @@ def adopt(accept_missing: bool, timeout: float, brokers: Any) -> None:
 @click.option("--yes", is_flag=True, help="Give up the records. Without --yes, only show their offsets.")
 @timeout_option
 @brokers_option
-def skip(topic: str, partition: int, offset: int, yes: bool, timeout: float, brokers: Any) -> None:
+def skip(topic: str, partition: int, offset: int, yes: bool, timeout: float, brokers: BrokerList) -> None:
     """Give up the missing or corrupt objects at OFFSET in a PARTITION of TOPIC, so that consumers continue after them.
 
     All records before and after them stay. A corrupt object is deleted. `nebula tier check` names the offsets.
@@ -218,7 +218,7 @@ def skip(topic: str, partition: int, offset: int, yes: bool, timeout: float, bro
 @click.argument("period", required=False)
 @click.option("--yes", is_flag=True, help="Also set a shorter period, which deletes objects for good.")
 @brokers_option
-def grace(period: str | None, yes: bool, brokers: Any) -> None:
+def grace(period: str | None, yes: bool, brokers: BrokerList) -> None:
     """Show the grace period, or set it to PERIOD, such as 12h, 7d or 0.
 
     For so long, the objects of tiered topics stay in the bucket after their topic or their records were deleted, and
@@ -251,7 +251,7 @@ def grace(period: str | None, yes: bool, brokers: Any) -> None:
 @timeout_option
 @brokers_option
 @output_option
-def purge(topic: str | None, yes: bool, timeout: float, brokers: Any, output: str) -> None:
+def purge(topic: str | None, yes: bool, timeout: float, brokers: BrokerList, output: str) -> None:
     """List the deleted topics and records that are still in the bucket. With --yes, end the grace period for TOPIC.
 
     TOPIC is a name or an ID. A name includes the deleted topics that had it. The command waits until their objects are

@@ -10,7 +10,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import report_paths
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import keep_private, output_option, show
 from nebula.cli.replica_moves import members
@@ -19,6 +19,7 @@ from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
+    from nebula.client import NebulaClient
 
 AT = "nebula.cli.commands.tokens:"
 COMMANDS = {
@@ -34,7 +35,7 @@ def token() -> None:
     """Manage the join tokens of a secured cluster. A new node uses a token to obtain the cluster secret."""
 
 
-def security_reports(client: Any) -> Iterator[tuple[Any, SecurityReport]]:
+def security_reports(client: NebulaClient) -> Iterator[tuple[Any, SecurityReport]]:
     """Each responding node, with its security report."""
     nodes = {node.id: node for node in client.nodes()}
     reports = reports_by_node(client, report_paths.SECURITY, list(nodes), "the tokens", timeout=None)
@@ -45,7 +46,7 @@ def security_reports(client: Any) -> Iterator[tuple[Any, SecurityReport]]:
 
 @click.command()
 @brokers_option
-def create(brokers: Any) -> None:
+def create(brokers: BrokerList) -> None:
     """Create a join token. Keep it confidential: anyone who has it can add a node, and so read and change all data."""
     from nebula.broker.trust.token import JoinToken
 
@@ -78,7 +79,7 @@ def create(brokers: Any) -> None:
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: Any, output: str) -> None:
+def list_(brokers: BrokerList, output: str) -> None:
     """List the valid tokens. A full token is shown only when it is created."""
     with connect(brokers) as client:
         found = {row["id"]: row["left_s"] for _node, report in security_reports(client) for row in report["tokens"]}
@@ -89,7 +90,7 @@ def list_(brokers: Any, output: str) -> None:
 @click.command()
 @click.argument("number", metavar="TOKEN")
 @brokers_option
-def revoke(number: str, brokers: Any) -> None:
+def revoke(number: str, brokers: BrokerList) -> None:
     """Revoke TOKEN: the full token, or its eight-character id from `nebula token list`.
     Nodes that joined with it are not affected."""
     number = number.split(".")[2] if number.count(".") == 3 else number

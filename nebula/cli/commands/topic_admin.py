@@ -11,7 +11,7 @@ import click
 
 from nebula.cli import names, replica_moves, report_paths
 from nebula.cli.celery_priorities import note_priority_topics
-from nebula.cli.cluster import brokers_option, connect, list_groups, parse_partition
+from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups, parse_partition
 from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.commands.tier import COLUMNS, tier_columns
 from nebula.cli.doctor.retention_holds import retention_hold
@@ -32,6 +32,7 @@ from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.topics import TopicRow
+    from nebula.client import NebulaClient
 
 CONFIG = click.option(
     "-c",
@@ -82,7 +83,12 @@ def parse_configs(texts: tuple[str, ...], bad_value: type[click.ClickException] 
 @click.option("--if-not-exists", is_flag=True, help="Succeed if the topic exists, and leave it as it is.")
 @brokers_option
 def create(
-    name: str, partitions: int | None, replicas: int | None, configs: tuple[str, ...], if_not_exists: bool, brokers: Any
+    name: str,
+    partitions: int | None,
+    replicas: int | None,
+    configs: tuple[str, ...],
+    if_not_exists: bool,
+    brokers: BrokerList,
 ) -> None:
     """Create the topic NAME."""
     with connect(brokers) as client:
@@ -106,7 +112,7 @@ def create(
 @click.option("-a", "--all", "internal", is_flag=True, help="Include internal topics.")
 @brokers_option
 @output_option
-def list_(internal: bool, brokers: Any, output: str) -> None:
+def list_(internal: bool, brokers: BrokerList, output: str) -> None:
     """List the topics with their numbers of offsets, sizes, produce rates and the age of their newest record.
 
     Each record takes an offset, and so does the marker of a transaction or of a scheduled delivery.
@@ -125,7 +131,7 @@ def list_(internal: bool, brokers: Any, output: str) -> None:
     show(rows, output, "no topics yet; create one with `nebula topic create NAME`, or publish to it")
 
 
-def _topic_reports(client: Any) -> dict[str, dict[str, Any]]:
+def _topic_reports(client: NebulaClient) -> dict[str, dict[str, Any]]:
     """The nodes' report on all topics, by name, with `ago`: the seconds since the last record.
     Empty if it is unavailable."""
     at = 0.0
@@ -166,7 +172,7 @@ def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
 )
 @brokers_option
 @output_option
-def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
+def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) -> int:
     """Show the leader, term, replicas and offsets of each partition of NAME.
     Exits with status 10 if a partition has no leader.
 
@@ -223,7 +229,7 @@ def describe(name: str, with_configs: bool, brokers: Any, output: str) -> int:
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
-def _tier_rows(client: Any, info: Any, configs: Mapping[str, Any]) -> dict[int, dict[str, int | None]]:
+def _tier_rows(client: NebulaClient, info: Any, configs: Mapping[str, Any]) -> dict[int, dict[str, int | None]]:
     """`COLUMNS` for each partition of a tiered topic, with None for what is unknown. Empty for another topic."""
     if "remote.storage.enable" not in configs or configs["remote.storage.enable"].value != "true":
         return {}
@@ -237,7 +243,9 @@ def _tier_rows(client: Any, info: Any, configs: Mapping[str, Any]) -> dict[int, 
 @CONFIG
 @click.option("--unset", multiple=True, metavar="NAME", help="Reset a config to its default; may be repeated.")
 @brokers_option
-def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], brokers: Any) -> None:
+def alter(
+    name: str, partitions: int | None, configs: tuple[str, ...], unset: tuple[str, ...], brokers: BrokerList
+) -> None:
     """Change the configs of the topic NAME, or add partitions.
     Adding partitions can change which partition a key maps to.
 
@@ -262,7 +270,7 @@ def alter(name: str, partitions: int | None, configs: tuple[str, ...], unset: tu
     click.echo(f"changed {name}", err=True)
 
 
-def _alter_configs(client: Any, name: str, changes: Mapping[str, str | None]) -> None:
+def _alter_configs(client: NebulaClient, name: str, changes: Mapping[str, str | None]) -> None:
     """Change configs. If that deletes records, say so, and how to undo it."""
     before = client.topic_configs(name)
     try:  # Kafka's protocol accepts the deletion of any name
@@ -293,7 +301,7 @@ def _alter_configs(client: Any, name: str, changes: Mapping[str, str | None]) ->
 @click.argument("name", shell_complete=names.topics)
 @click.option("--yes", is_flag=True, help="Delete the data. Without --yes, only show what would be deleted.")
 @brokers_option
-def delete(name: str, yes: bool, brokers: Any) -> None:
+def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Permanently delete the topic NAME, with all its records and pending schedules."""
     with connect(brokers) as client:
         info = client.describe_topic(name)
@@ -311,7 +319,7 @@ def delete(name: str, yes: bool, brokers: Any) -> None:
         click.echo(f"the bucket lacks {format_count(not_uploaded, 'record')}, which no restore from it has", err=True)
 
 
-def _is_protected(client: Any, name: str) -> bool:
+def _is_protected(client: NebulaClient, name: str) -> bool:
     """Whether a topic is known to be protected from deletion."""
     with suppress(ClientError):  # deleting a topic needs no permission to read its configs
         config = client.topic_configs(name).get(DELETION_PROTECTION)
@@ -319,7 +327,7 @@ def _is_protected(client: Any, name: str) -> bool:
     return False
 
 
-def _count_not_uploaded(client: Any, info: Any) -> int:
+def _count_not_uploaded(client: NebulaClient, info: Any) -> int:
     """The records of a tiered topic that are known to be only on the nodes' disks."""
     with suppress(ClientError):  # deleting a topic needs no permission to read its configs
         tiers = _tier_rows(client, info, client.topic_configs(info.name))
@@ -335,7 +343,7 @@ def _count_not_uploaded(client: Any, info: Any) -> int:
 @click.option("--yes", is_flag=True, help="Delete the data. Without --yes, only show what would be deleted.")
 @brokers_option
 @output_option
-def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any, output: str) -> None:
+def trim(name: str, partition: str, before: str | None, yes: bool, brokers: BrokerList, output: str) -> None:
     """Permanently delete the records before the offset BEFORE in one PARTITION of NAME. `end` deletes all of them.
 
     `orders-0 1500` is the same as `orders 0 1500`.
@@ -389,7 +397,7 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Any,
 )
 @click.option("--cancel", is_flag=True, help="Cancel a move that is in progress.")
 @brokers_option
-def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any) -> None:
+def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: BrokerList) -> None:
     """Reassign the replicas of NAME (a topic, or a partition such as orders-0) to these NODEs,
     and wait until they have moved.
 
@@ -436,7 +444,7 @@ def move(name: str, nodes: str, replicas: int | None, cancel: bool, brokers: Any
 @click.argument("name", shell_complete=names.topics)
 @click.option("--yes", is_flag=True, help="Recreate the partitions. Without --yes, only list them.")
 @brokers_option
-def recreate(name: str, yes: bool, brokers: Any) -> int:
+def recreate(name: str, yes: bool, brokers: BrokerList) -> int:
     """Recreate the partitions of NAME (a topic, or a partition such as orders-0) that have lost all their replicas,
     as empty partitions.
 
@@ -468,7 +476,7 @@ def recreate(name: str, yes: bool, brokers: Any) -> int:
         return 0 if topic in GROUP_TOPICS or _rewind_all(client, topic, lost) else FAILED
 
 
-def _rewind_all(client: Any, topic: str, partitions: list[int]) -> bool:
+def _rewind_all(client: NebulaClient, topic: str, partitions: list[int]) -> bool:
     """Reset all groups in recreated partitions. Return False if a group was not reset, or may not have been listed."""
     groups, doubt = list_groups(client)
     rewound = [_rewind(client, group.name, topic, partitions) for group in groups]
@@ -489,7 +497,7 @@ def _reset_command(group: str, topic: str, partitions: list[int]) -> str:
     return shlex.join(["nebula", "group", "reset", group, "-t", topic, *chosen, "--to", "earliest", "--yes"])
 
 
-def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
+def _rewind(client: NebulaClient, group: str, topic: str, partitions: list[int]) -> bool:
     """Reset a group's offsets in recreated partitions, where it would skip the new records below them,
     and those that its workers have marked as finished. Return False if that failed."""
     try:
@@ -535,7 +543,7 @@ def _rewind(client: Any, group: str, topic: str, partitions: list[int]) -> bool:
 )
 @brokers_option
 def resend(
-    topic: str, yes: bool, allow: tuple[str, ...], to: str | None, group: str | None, brokers: list[tuple[str, int]]
+    topic: str, yes: bool, allow: tuple[str, ...], to: str | None, group: str | None, brokers: BrokerList
 ) -> None:
     """Republish the dead letters in TOPIC, each to its original topic and partition.
 

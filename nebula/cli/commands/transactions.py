@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 
 if TYPE_CHECKING:
+    from nebula.client import NebulaClient
     from nebula.client.core.administration.open_transactions import OpenTransaction
 
 AT = "nebula.cli.commands.transactions:"
@@ -39,7 +40,7 @@ def typed_name(each: OpenTransaction) -> str:
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: Any, output: str) -> None:
+def list_(brokers: BrokerList, output: str) -> None:
     """List open transactions, oldest first, with the partitions in which they block read_committed consumers.
 
     A transaction in the state Hanging has no coordinator, and only `nebula txn abort` can end it.
@@ -63,7 +64,7 @@ def list_(brokers: Any, output: str) -> None:
     show(rows, output, "no coordinator has an open transaction" if unseen else "no open transactions")
 
 
-def _note_partitions_without_leader(client: Any) -> int:
+def _note_partitions_without_leader(client: NebulaClient) -> int:
     """Say that only a partition's leader knows its hanging transactions. Return how many partitions have none."""
     topics = client.describe_topics(internal=True, offsets=False)
     count = sum(each.leader < 0 for topic in topics for each in topic.partitions)
@@ -76,7 +77,7 @@ def _note_partitions_without_leader(client: Any) -> int:
 @click.argument("name")
 @click.option("--yes", is_flag=True, help="Abort the transaction. Without --yes, only show what would be aborted.")
 @brokers_option
-def abort(name: str, yes: bool, brokers: Any) -> None:
+def abort(name: str, yes: bool, brokers: BrokerList) -> None:
     """Abort the transaction NAME, as shown by `nebula txn list`.
 
     read_committed consumers never receive its records, and its producer is fenced.

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
 from nebula.cli import report_paths
-from nebula.cli.cluster import brokers_option, connect, together
+from nebula.cli.cluster import BrokerList, brokers_option, connect, together
 from nebula.cli.output import format_count
 from nebula.cli.reports import fetch_report
 from nebula.errors.client import ClientError
@@ -15,6 +15,7 @@ from nebula.levels import FIRST
 
 if TYPE_CHECKING:
     from nebula.broker.control.cluster_level import LevelsReport
+    from nebula.client import NebulaClient
 
 
 def behind(levels: LevelsReport) -> tuple[list[str], list[str]]:
@@ -29,7 +30,7 @@ def has_first_release(levels: LevelsReport | None) -> bool:
     return levels is not None and FIRST in levels["nodes"].values()
 
 
-def upgrade_levels(client: Any) -> LevelsReport | None:
+def upgrade_levels(client: NebulaClient) -> LevelsReport | None:
     """Return the cluster's levels, with the highest level that any node knows as `newest`;
     None if no node's release has levels.
 
@@ -63,7 +64,7 @@ def upgrade_levels(client: Any) -> LevelsReport | None:
 @click.command()
 @click.option("--yes", is_flag=True, help="Finalize the upgrade. Without --yes, only show what would be done.")
 @brokers_option
-def upgrade(yes: bool, brokers: Any) -> int:
+def upgrade(yes: bool, brokers: BrokerList) -> int:
     """Finalize a rolling upgrade once all nodes run the new release. This enables the release's new features.
 
     Until then, each node can be rolled back to its previous release. Afterwards, a rollback is not possible.

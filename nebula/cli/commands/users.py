@@ -13,7 +13,7 @@ from typing import Any, BinaryIO, TypeVar
 import click
 
 from nebula.cli import names
-from nebula.cli.cluster import brokers_option, connect
+from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.output import keep_private, output_option, show
@@ -103,7 +103,7 @@ def _leave_existing(name: str, generate: bool) -> None:
 
 def _set(
     name: str,
-    brokers: Any,
+    brokers: BrokerList,
     password_file: BinaryIO | None,
     generate: bool,
     there: bool,
@@ -135,7 +135,7 @@ def _set(
 @click.command("list")
 @brokers_option
 @output_option
-def list_(brokers: Any, output: str) -> None:
+def list_(brokers: BrokerList, output: str) -> None:
     """List the users and their SASL mechanisms."""
     with connect(brokers) as client:
         rows = [{"user": each.name, "mechanisms": list(each.mechanisms)} for each in client.users()]
@@ -154,7 +154,7 @@ def list_(brokers: Any, output: str) -> None:
 @brokers_option
 def add(
     name: str,
-    brokers: Any,
+    brokers: BrokerList,
     password_file: BinaryIO | None,
     generate: bool,
     generate_file: str | None,
@@ -170,7 +170,7 @@ def add(
 @NAME
 @password_options
 @brokers_option
-def passwd(name: str, brokers: Any, password_file: BinaryIO | None, generate: bool) -> None:
+def passwd(name: str, brokers: BrokerList, password_file: BinaryIO | None, generate: bool) -> None:
     """Change the password of the user NAME.
 
     Running clients with the old password are refused at once, until you restart them with the new one. To avoid that
@@ -183,7 +183,7 @@ def passwd(name: str, brokers: Any, password_file: BinaryIO | None, generate: bo
 @NAME
 @click.option("--yes", is_flag=True, help="Remove the user. Without --yes, only show what would be removed.")
 @brokers_option
-def remove(name: str, yes: bool, brokers: Any) -> None:
+def remove(name: str, yes: bool, brokers: BrokerList) -> None:
     """Remove the user NAME. Clients that authenticated as this user lose access."""
     with connect(brokers) as client:
         known = any(each.name == name for each in client.users())

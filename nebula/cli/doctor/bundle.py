@@ -16,17 +16,20 @@ import zipfile
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from importlib import metadata
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from nebula import __version__, native
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.cli.cluster import connect, together
+from nebula.cli.cluster import BrokerList, connect, together
 from nebula.cli.report_paths import ReportPath
 from nebula.cli.reports import fetch_report, fetch_report_rows
 from nebula.client.core.administration.admin import TOPIC
 from nebula.errors import ClientError, UnsupportedByBroker
+
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
 
 REDACTED = "(redacted)"
 SECRET_SETTING = re.compile(r"join|.*(password|secret|token|keys)(?!.*_file$).*")
@@ -53,7 +56,7 @@ def check_new(path: str) -> None:
         raise click.ClickException(f"{path} exists, and is not overwritten. Choose another name")
 
 
-def write_bundle(path: str, brokers: Any, findings: Sequence[Mapping[str, Any]] | ClientError) -> None:
+def write_bundle(path: str, brokers: BrokerList, findings: Sequence[Mapping[str, Any]] | ClientError) -> None:
     """Write a bundle with the findings of `nebula doctor`, or with the error that has prevented them."""
     parts: dict[str, Any] = {"doctor": findings}
     try:
@@ -90,7 +93,7 @@ def _manifest(missing: Mapping[str, str]) -> dict[str, Any]:
     }
 
 
-def _readers(client: Any) -> dict[str, Callable[[], Any]]:
+def _readers(client: NebulaClient) -> dict[str, Callable[[], Any]]:
     """The function that reads each part, by the name of its file."""
     readers: dict[str, Callable[[], Any]] = {
         "nodes": lambda: _without_secret_settings(_report(client, "nodes")),
@@ -113,14 +116,14 @@ def _outcome(read: Callable[[], Any]) -> Any:
         return error
 
 
-def _report(client: Any, path: str, node: int | None = None) -> Any:
+def _report(client: NebulaClient, path: str, node: int | None = None) -> Any:
     report = fetch_report(client, ReportPath[Any](path), node, None if node is None else NODE_TIMEOUT_S)
     if report is None:
         raise UnsupportedByBroker("the broker has no reports")
     return report
 
 
-def _whole_list(client: Any, path: str) -> dict[str, Any]:
+def _whole_list(client: NebulaClient, path: str) -> dict[str, Any]:
     """A report with the rows of all its pages."""
     report: dict[str, Any] = _report(client, path)
     if len(report.get("rows", ())) < report.get("found", 0):
@@ -128,14 +131,14 @@ def _whole_list(client: Any, path: str) -> dict[str, Any]:
     return report
 
 
-def _node_view(client: Any, node: int) -> dict[str, Any]:
+def _node_view(client: NebulaClient, node: int) -> dict[str, Any]:
     view = {path: _report(client, path, node) for path in ("ready", "security")}
     view["security"] = {key: view["security"].get(key) for key in SECURITY_FIELDS}
     cluster = _outcome(partial(_report, client, "cluster", node))  # a node that is not ready may refuse it
     return view | {"cluster": {"error": str(cluster)} if isinstance(cluster, ClientError) else cluster}
 
 
-def _configs(client: Any) -> dict[str, Any]:
+def _configs(client: NebulaClient) -> dict[str, Any]:
     """The configs of the cluster and of the topics that differ from the built-in defaults."""
     cluster = ClusterAccess(client)
     topics = cluster.changed_configs(TOPIC, client.topics(internal=True))
@@ -143,7 +146,7 @@ def _configs(client: Any) -> dict[str, Any]:
     return {"cluster": cluster.defaults(), "topics": values}
 
 
-def _events(client: Any) -> dict[str, Any]:
+def _events(client: NebulaClient) -> dict[str, Any]:
     history = _report(client, f"history?at=-{EVENTS_S}&seconds={EVENTS_S}")
     return {"events": history["events"], "gaps": history["gaps"]}
 

@@ -18,7 +18,15 @@ from nebula.addresses import text_of
 from nebula.broker.services.problems import ProblemKind
 from nebula.cli import replica_moves, report_paths
 from nebula.cli.advice import with_cluster
-from nebula.cli.cluster import REPORT_TIMEOUT_S, brokers_option, connect, contact_error, ignored_http, together
+from nebula.cli.cluster import (
+    REPORT_TIMEOUT_S,
+    BrokerList,
+    brokers_option,
+    connect,
+    contact_error,
+    ignored_http,
+    together,
+)
 from nebula.cli.commands.upgrade import behind, has_first_release, upgrade_levels
 from nebula.cli.doctor.failures import FAILURE_CHECKS, failure_findings
 from nebula.cli.doctor.findings import Finding
@@ -57,6 +65,7 @@ if TYPE_CHECKING:
     from nebula.broker.control.cluster_level import LevelsReport
     from nebula.broker.http.console.responses.cluster import NodeRow
     from nebula.cli.report_paths import ClusterReport
+    from nebula.client import NebulaClient
 
 SLOW_MS = 500.0
 """A node whose loop stood still for longer is marked."""
@@ -110,7 +119,7 @@ COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 @ignored_http
 @brokers_option
 @output_option
-def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: Any, output: str) -> int:
+def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: BrokerList, output: str) -> int:
     """Check the cluster's health, and suggest what to do. Exits with status 10 if there is a problem."""
     findings, has_verdict = _diagnose(brokers) if bundle is None else _diagnose_into_bundle(brokers, bundle)
     findings = [each._replace(text=with_cluster(each.text), do=each.do and with_cluster(each.do)) for each in findings]
@@ -127,7 +136,7 @@ def doctor(verbose: bool, bundle: str | None, allow_fenced: bool, brokers: Any, 
     return UNHEALTHY if has_warning or any(f.status == "bad" for f in findings) else 0
 
 
-def _diagnose(brokers: Any) -> tuple[list[Finding], bool]:
+def _diagnose(brokers: BrokerList) -> tuple[list[Finding], bool]:
     """Like `_check_cluster`, also for nodes that serve no clients because they have no quorum."""
     try:
         with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
@@ -141,7 +150,7 @@ def _diagnose(brokers: Any) -> tuple[list[Finding], bool]:
         return [Finding("bad", "cluster", None, reason, advice)], True
 
 
-def _diagnose_into_bundle(brokers: Any, path: str) -> tuple[list[Finding], bool]:
+def _diagnose_into_bundle(brokers: BrokerList, path: str) -> tuple[list[Finding], bool]:
     """Like `_diagnose`, and write a bundle, even if the cluster cannot be reached."""
     from nebula.cli.doctor import bundle  # the other uses of the command need none of its imports
 
@@ -155,7 +164,7 @@ def _diagnose_into_bundle(brokers: Any, path: str) -> tuple[list[Finding], bool]
     return findings, has_verdict
 
 
-def _check_cluster(client: Any) -> tuple[list[Finding], bool]:
+def _check_cluster(client: NebulaClient) -> tuple[list[Finding], bool]:
     """Return all findings, and whether they can be summarized. Those about Apache Kafka cannot."""
     first, levels = cluster_report(client), upgrade_levels(client)
     upgrading = list(_upgrade(levels))
@@ -191,7 +200,7 @@ def _upgrade(levels: LevelsReport | None) -> Iterator[Finding]:
     yield Finding("warn", "upgrade", None, text, todo)
 
 
-def _check_nodes(client: Any, first: ClusterReport) -> list[Finding] | None:
+def _check_nodes(client: NebulaClient, first: ClusterReport) -> list[Finding] | None:
     """Fetch the nodes' states, and check that the running ones also serve clients. None if a node has no reports."""
     addresses = {node.id: (node.host, node.port) for node in client.nodes()}
 
@@ -215,7 +224,7 @@ def _check_nodes(client: Any, first: ClusterReport) -> list[Finding] | None:
     return findings
 
 
-def _safe_to_stop(client: Any) -> set[str]:
+def _safe_to_stop(client: NebulaClient) -> set[str]:
     """The nodes that can be stopped according to a new report; none if there is no report."""
     with suppress(ClientError):
         if report := cluster_report(client):
@@ -314,7 +323,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
 
 
 def _findings(
-    client: Any,
+    client: NebulaClient,
     report: ClusterReport,
     addresses: Mapping[int, tuple[str, int]],
     reasons: Mapping[int, ClientError | None],
@@ -373,7 +382,7 @@ def _clock(ahead_s: float) -> Finding:
     )
 
 
-def _groups(client: Any, node: int | None) -> Iterator[Finding]:
+def _groups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Count the groups, and list their problems.
     These are not faults of the cluster, so they do not change the exit status."""
     report = None
@@ -398,7 +407,7 @@ def _groups(client: Any, node: int | None) -> Iterator[Finding]:
             )
 
 
-def _backups(client: Any, node: int | None) -> Iterator[Finding]:
+def _backups(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Report the age of the last backup, and advise a grace period. Neither changes the exit status."""
     try:
         report = fetch_report(client, report_paths.BACKUPS, node)
@@ -419,7 +428,7 @@ def _backups(client: Any, node: int | None) -> Iterator[Finding]:
         yield Finding("warn", "grace", None, text, "To keep their objects for a day, run `nebula tier grace 1d`.")
 
 
-def _placement(client: Any, nodes: list[NodeRow]) -> Iterator[Finding]:
+def _placement(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
     """Name the drained nodes that still run, and the nearly empty ones to which `nebula members balance`
     would move replicas."""
     for node in nodes:
@@ -458,7 +467,7 @@ def _placement(client: Any, nodes: list[NodeRow]) -> Iterator[Finding]:
             yield Finding("warn", "balance", node["node"], text, f"Run `{command}`.")
 
 
-def _security(client: Any, nodes: list[NodeRow]) -> Iterator[Finding]:
+def _security(client: NebulaClient, nodes: list[NodeRow]) -> Iterator[Finding]:
     """How well the nodes that answer are secured."""
 
     def one(node: NodeRow) -> SecurityReport | None:
@@ -479,7 +488,9 @@ def _security(client: Any, nodes: list[NodeRow]) -> Iterator[Finding]:
         yield finding
 
 
-def _node(client: Any, node: NodeRow, address: tuple[str, int] | None, why: ClientError | None) -> Iterator[Finding]:
+def _node(
+    client: NebulaClient, node: NodeRow, address: tuple[str, int] | None, why: ClientError | None
+) -> Iterator[Finding]:
     name, at = node["node"], text_of(address) if address else "no address"
     if node["state"] != "up":
         what = "does not respond" if node["state"] == "silent" else "is down or unreachable"
@@ -555,7 +566,7 @@ def _fast_path(node: NodeRow) -> Finding:
     return Finding("ok" if is_intended else "unknown", "kernel", node["node"], f"fast path is {status}")
 
 
-def _ready(client: Any, node: NodeRow) -> Finding:
+def _ready(client: NebulaClient, node: NodeRow) -> Finding:
     """Check the node's readiness, and report any unmet conditions."""
     try:
         missing = further_report(client, report_paths.READY, node["id"], timeout=None)["missing"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from nebula.cli import report_paths
 from nebula.cli.advice import verbatim
@@ -15,6 +15,7 @@ from nebula.errors.words import format_count, format_duration, join_names
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import FailureNumbers, GroupFailures
+    from nebula.client import NebulaClient
 
 FAILURE_CHECKS = "dead_letters", "retries", "letter_retention"
 """The checks of `nebula doctor` that have a finding for each group or topic."""
@@ -23,7 +24,7 @@ TIMEOUT_S = 5.0
 """The nodes may have to read the letters first."""
 
 
-def failure_findings(client: Any, node: int | None) -> Iterator[Finding]:
+def failure_findings(client: NebulaClient, node: int | None) -> Iterator[Finding]:
     """Name the groups with failures, and the topics whose letters expire. Neither changes the exit status."""
     try:
         report = fetch_report(client, report_paths.FAILURES + "?sort=-dead_letters&rows=500", node, TIMEOUT_S)

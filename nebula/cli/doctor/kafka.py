@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nebula.addresses import text_of
 from nebula.cli.cluster import (
@@ -19,11 +19,14 @@ from nebula.errors.client import (
     ClientError,
 )
 
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
+
 SLOW_S = 0.5
 """A metadata response that takes longer counts as a fault."""
 
 
-def examine(client: Any, foreign: bool = True) -> Iterator[Finding]:
+def examine(client: NebulaClient, foreign: bool = True) -> Iterator[Finding]:
     """Nodes, the controller, addresses, leaders and replicas. `foreign`: no node is known to be Nebula's."""
     began = time.monotonic()
     nodes = client.nodes()
@@ -56,7 +59,7 @@ def _advertised(node: Any) -> Finding:
     return Finding("ok", "address", str(node.id), f"{at} is reachable as advertised")
 
 
-def _topics(client: Any) -> Iterator[Finding]:
+def _topics(client: NebulaClient) -> Iterator[Finding]:
     leaderless, behind, count = [], [], 0
     for name in client.topics(internal=True):
         for each in client.describe_topic(name, offsets=False).partitions:
