@@ -160,6 +160,8 @@ CONSOLE_POSITIONS: Level = NINTH
 Two nodes that support them use them at once."""
 MOVES_WITHOUT_OFFSETS: Level = NINTH
 """Term markers carry the membership changes of all topics but the internal ones."""
+OWNED_RETRIES: Level = NINTH
+"""The configs of a retry topic name its group, whose coordinator creates, resets and deletes it."""
 
 
 class FinalizedLevel:

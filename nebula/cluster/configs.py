@@ -233,6 +233,10 @@ nebula.schedules.max.pending long default=10000000 since=7 shortcuts=both
   The maximum number of pending schedules for the topic. Each takes about 190 bytes of memory on one node.
 nebula.schedules.ordinary boolean default=false since=7 shortcuts=both
   Set by `nebula backup restore` when it creates an ordinary topic that has the name of a schedule topic. A later change has no effect.
+nebula.retries.group string default= since=9 shortcuts=both
+  Set by the nodes on the topic `retry.GROUP`: the share group whose retries it holds, percent-encoded. Deleting that group deletes the topic.
+nebula.retries.topics list default= since=9 shortcuts=both
+  Set by the nodes on a retry topic: the topics of its jobs.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since=4

@@ -12,6 +12,7 @@ from nebula.cluster.configs import DELETION_PROTECTION, restored
 from nebula.cluster.json_forms import from_json
 from nebula.levels import FIRST, ORDINARY_TOPICS, SCHEDULES, Level
 from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
+from nebula.records.retries import RetryOwner, retry_topic
 from nebula.records.schedules import schedule_topic, target_of
 
 INTERNAL = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
@@ -108,6 +109,13 @@ class Topic:
     """Whether it is a schedule topic. Its name does not tell, because releases up to 0.3.0 gave no meaning to the
     prefix.
     """
+    retries: RetryOwner | None = None
+    """The share group whose retries it holds; None unless it is a retry topic."""
+
+    @property
+    def matches_patterns(self) -> bool:
+        """Whether a subscription by pattern can include it."""
+        return not self.holds_schedules and self.retries is None
 
     @property
     def is_internal(self) -> bool:
@@ -148,7 +156,7 @@ class TopicManager:
         `ORDINARY_TOPICS`.
         """
         self.version = next(_VERSIONS)
-        """A number that changes whenever a topic is created, is deleted or gains partitions."""
+        """A number that changes whenever a topic is created, is deleted, gains partitions or changes its `retries`."""
         for topic in topics:
             self.add(topic)
 
@@ -170,9 +178,11 @@ class TopicManager:
 
     def _put(self, topic: Topic, partitions: tuple[PartitionPlacement, ...], own: Mapping[str, str]) -> None:
         """Replace `topic` by one with the same groups."""
-        configs = {**self.defaults, **own}
+        configs, owner = {**self.defaults, **own}, RetryOwner.of(topic.name, own)
+        if owner != topic.retries:
+            self.version = next(_VERSIONS)
         self.topics[topic.name] = self.by_id[topic.topic_id] = Topic(
-            topic.name, topic.topic_id, partitions, configs, own, self._holds_schedules(topic, partitions, own)
+            topic.name, topic.topic_id, partitions, configs, own, self._holds_schedules(topic, partitions, own), owner
         )
 
     def _holds_schedules(self, topic: Topic, partitions: Sized, own: Mapping[str, str]) -> bool:
@@ -197,6 +207,18 @@ class TopicManager:
         """The schedule topic of `target`, if it has one."""
         topic = self.topics.get(schedule_topic(target))
         return topic if topic is not None and topic.holds_schedules else None
+
+    def retries_of(self, group: str) -> Topic | None:
+        """The retry topic of a share group, if it has one. A user's own topic of that name is none."""
+        topic = self.topics.get(retry_topic(group))
+        return topic if topic is not None and topic.retries is not None and topic.retries.group == group else None
+
+    def retry_owner(self, name: str) -> RetryOwner | None:
+        """The owner of a retry topic, without the topics that have been deleted; None for any other name."""
+        topic = self.topics.get(name)
+        if topic is None or topic.retries is None:
+            return None
+        return topic.retries._replace(topics=tuple(each for each in topic.retries.topics if each in self.topics))
 
     def deletion_refusal(self, topic: Topic) -> str:
         """The reason why `topic` is protected from deletion; empty if it is not.

@@ -1,7 +1,8 @@
 """The format of a queue's retries, which workers write and read, and which the broker counts.
 
 A job that waits for a retry is a schedule whose target is the *retry topic* of its group, `retry.GROUP`. So the pending
-schedules of that topic are the group's waiting retries. Only that group reads the topic.
+schedules of that topic are the group's waiting retries. Only that group reads the topic. Its configs name the group
+(`RetryOwner`), because a user's own topic can have such a name too.
 
 A retry has the job's key, value and headers, and then the following headers. Numbers are decimal digits.
 
@@ -18,9 +19,10 @@ broker nor a worker interprets it.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
+from urllib.parse import quote, unquote
 
 from nebula.records.letters import LetterOrigin, topic_name_part
 from nebula.records.record import HeaderPair
@@ -34,11 +36,30 @@ ERROR = "retry.error"
 HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DUE, ERROR
 """The header of each field of `RetryState`."""
 RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
+OWNER_CONFIGS = GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
 
 
 def retry_topic(group: str) -> str:
     """The name of the topic in which a share group's retries arrive when they are due."""
     return PREFIX + topic_name_part(group, MAX_TARGET_LENGTH - len(PREFIX))
+
+
+class RetryOwner(NamedTuple):
+    """The share group whose retries a topic holds."""
+
+    group: str
+    topics: tuple[str, ...]
+    """The topics of its jobs. New ones are appended, because the order decides the partition of a retry."""
+
+    @classmethod
+    def of(cls, name: str, configs: Mapping[str, str]) -> RetryOwner | None:
+        """The owner of the topic with this name and these configs. None: it is not a retry topic."""
+        if not configs.get(GROUP_CONFIG) or retry_topic(group := unquote(configs[GROUP_CONFIG])) != name:
+            return None
+        return cls(group, tuple(filter(None, configs.get(TOPICS_CONFIG, "").split(","))))
+
+    def configs(self) -> dict[str, str]:
+        return {GROUP_CONFIG: quote(self.group), TOPICS_CONFIG: ",".join(self.topics)}
 
 
 class RetryState(NamedTuple):

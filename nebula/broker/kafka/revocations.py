@@ -41,6 +41,7 @@ class Revocation:
         concerns_all: bool,
     ) -> None:
         self._acl_name = cluster.state.topics.acl_name
+        self._retry_owner = cluster.state.topics.retry_owner
         self._topics = frozenset(topics)
         self._rules: dict[str, list[Rule]] = {}
         for rule in rules:
@@ -75,7 +76,9 @@ class Revocation:
         key = principal, operation, resource, name
         if key not in self._decided:
             rules, acl_name = self._rules[principal], self._acl_name(name) if resource is Resource.TOPIC else name
-            self._decided[key] = len(rules) > MAX_COMPARED_RULES or any(
+            # The permissions for a retry topic also follow from those for other resources.
+            is_any_enough = len(rules) > MAX_COMPARED_RULES or self._retry_owner(acl_name) is not None
+            self._decided[key] = is_any_enough or any(
                 rule.resource is resource and rule.is_about(operation) and rule.names(acl_name) for rule in rules
             )
         return self._decided[key]

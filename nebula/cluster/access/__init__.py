@@ -4,7 +4,7 @@ Each module has one kind of row, with its commands, their decoders, and the regi
 combines the registers.
 
 - `users`: the stored credentials of users.
-- `acls`: ACLs and their evaluation.
+- `acls`: ACLs and their evaluation. `retry_topics`: the permissions that a retry topic has from its group.
 - `quotas`: limits for users, client IDs and addresses.
 - `tokens`: delegation tokens, with which programs authenticate as a user.
 

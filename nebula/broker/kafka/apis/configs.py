@@ -51,6 +51,7 @@ from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
 from nebula.levels import FIRST
 from nebula.model import NebulaError
+from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
@@ -377,6 +378,9 @@ class ConfigApi:
         after = apply_edits({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             check_mirror_unchanged(current, after)
+            if RetryOwner.of(edit.name, after) not in (None, state.topics.topics[edit.name].retries):
+                for operation in (Operation.READ, Operation.WRITE, Operation.DELETE):  # the group's users get these
+                    self.authorizer.require(caller, operation, Resource.TOPIC, edit.name)
             _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
             if state.topics.topics[edit.name].holds_schedules:
                 validate_schedule_configs(edit.name, after)

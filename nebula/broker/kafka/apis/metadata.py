@@ -384,7 +384,7 @@ def _is_listed(topic: Topic, caller: Caller) -> bool:
     """Whether a list of all topics has this one. Kafka's clients match patterns against that list, some even its
     internal topics.
     """
-    return not topic.holds_schedules or _is_python_client(caller)
+    return topic.matches_patterns or _is_python_client(caller)
 
 
 def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from nebula.addresses import plain_if_address
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
@@ -20,6 +22,7 @@ from nebula.cluster.access.acls import (
     Rule,
     decide_access,
 )
+from nebula.cluster.access.retry_topics import decide_by_owner
 from nebula.errors.permissions import denial_message
 from nebula.wire import errors
 
@@ -70,7 +73,7 @@ class Authorizer:
         self.super_users = frozenset(parse_principals(settings.super_users))
         self.needed: set[Rule] = set()
         """The ACLs that have decided a request since this node started."""
-        self._version = -1
+        self._version = self._topics_version = -1
         self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
 
     @property
@@ -84,10 +87,11 @@ class Authorizer:
         return self._settings.auto_create and (not self.enabled or "auto_create" in self._settings.given)
 
     def fresh(self) -> Acls:
-        """Return the current ACLs, clearing the cache if they have changed."""
-        acls = self.cluster.state.access.acls
-        if acls.version != self._version or len(self._known) > MAX_CACHED_DECISIONS:
-            self._version = acls.version
+        """Return the current ACLs, clearing the cache if they, or the owner of a retry topic, may have changed."""
+        state = self.cluster.state
+        acls, topics = state.access.acls, state.topics.version
+        if acls.version != self._version or topics != self._topics_version or len(self._known) > MAX_CACHED_DECISIONS:
+            self._version, self._topics_version = acls.version, topics
             self._known.clear()
             if len(self.needed) > MAX_RULES:
                 self.needed &= acls.rules
@@ -99,11 +103,12 @@ class Authorizer:
             return True
         if self.cluster.is_stale:  # only HTTP is still served, and the user's ACLs may have been removed
             return caller.principal in self.super_users
-        acls, name = self.fresh(), self._acl_name(resource, name)
+        self.fresh()
+        name = self._acl_name(resource, name)
         key = caller.principal, caller.host, operation, resource, name
         known = self._known.get(key)
         if known is None:
-            known, rule = decide_access(acls, self.super_users, requester(caller), operation, resource, name)
+            known, rule = self._decide(requester(caller), operation, resource, name)
             if rule is not None:
                 self.needed.add(rule)
             if len(name) <= MAX_CACHED_NAME_LENGTH:
@@ -149,6 +154,10 @@ class Authorizer:
 
     def verdict(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
         """The access decision with its reason, for display."""
-        return decide_access(
-            self.cluster.state.access.acls, self.super_users, asked, operation, resource, self._acl_name(resource, name)
-        )
+        return self._decide(asked, operation, resource, self._acl_name(resource, name))
+
+    def _decide(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+        state = self.cluster.state
+        decide = partial(decide_access, state.access.acls, self.super_users, asked)
+        owner = state.topics.retry_owner(name) if resource is Resource.TOPIC else None
+        return decide(operation, resource, name) if owner is None else decide_by_owner(owner, operation, decide)
