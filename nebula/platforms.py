@@ -15,13 +15,14 @@ from __future__ import annotations
 import errno
 import mmap
 import os
+import select
 import socket
 import stat
 import struct
 import sys
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
 from importlib import import_module
@@ -199,8 +200,6 @@ def input_is_ready(fd: int) -> bool:
     """Whether a read would return at once. :raises OSError: the platform cannot determine that."""
     winapi, msvcrt = _optional("_winapi"), _optional("msvcrt")
     if winapi is None:
-        import select
-
         return bool(select.select([fd], [], [], 0)[0])
     mode = os.fstat(fd).st_mode  # select takes only sockets on Windows
     if stat.S_ISFIFO(mode):
@@ -224,6 +223,15 @@ def send_chunks(sock: socket.socket, chunks: Iterable[Buffer]) -> int:
     """Send the beginning of `chunks` with one system call, and return the number of bytes sent."""
     first = list(islice(chunks, MAX_SEND_CHUNKS))
     return sock.sendmsg(first) if POSIX else sock.send(first[0])
+
+
+def input_waiter(sock: socket.socket) -> Callable[[int], object]:
+    """A function that waits for up to so many milliseconds. Its result is true if the socket is readable."""
+    if not hasattr(select, "poll"):
+        return lambda wait_ms: select.select([sock], [], [], wait_ms / 1000)[0]
+    poller = select.poll()
+    poller.register(sock, select.POLLIN)
+    return poller.poll
 
 
 def set_user_timeout(sock: socket.socket, timeout_ms: int) -> None:
@@ -417,8 +425,6 @@ def acquire(lock: threading.Lock, timeout_s: float) -> bool:
 
 def base_reactor() -> Any:
     """Twisted's reactor class for a system without epoll."""
-    import select
-
     if hasattr(select, "kqueue"):
         return import_module("twisted.internet.kqreactor").KQueueReactor
     return import_module("twisted.internet.selectreactor").SelectReactor

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from nebula.client.causes import cause
 from nebula.client.core.connections.network import Address, Receiver
 from nebula.client.core.loop import Loop, Promise
+from nebula.client.lent_socket import LentSocket, would_block
 from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,
@@ -68,6 +69,8 @@ class IOThread:
         self._waker: socket.socket
         self.read_buffer: memoryview
         """The buffer into which all connections receive. Allocating one of its size takes three system calls."""
+        self.lent_sockets: set[socket.socket] = set()
+        """The sockets that are not in the selector, because other threads use them."""
         self._wakeups: list[Callable[[], object]] = []
         self._sleeping = False
         self._stopping = self._ended = self._started = self._forked = False
@@ -183,6 +186,8 @@ class IOThread:
         if self._started and (keys := self.selector.get_map()) is not None:  # None once the thread has ended
             for key in list(keys.values()):
                 key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
+            for lent in self.lent_sockets:
+                lent.close()
             self._waker.close()
             self.selector.close()
         return list(self._calls)
@@ -273,6 +278,7 @@ class SocketLink:
         self._tls = tls
         self._dialer: Dialer | None = None
         self._socket: socket.socket | None = None
+        self._lent: LentSocket | None = None
         self._handshaking = False
         self._out: deque[Buffer] = deque()
         self._mask = 0
@@ -336,7 +342,7 @@ class SocketLink:
     def _ready(self, mask: int) -> None:
         if mask & WRITABLE and not self._closed:
             self._flush()
-        if mask & READABLE and not self._closed:
+        if mask & READABLE and not self._closed and self._lent is None:  # it may have been lent since the event
             self._read()
 
     def _read(self) -> None:
@@ -345,10 +351,8 @@ class SocketLink:
         try:
             # TLS returns one record of up to 16 kB, so it holds back no decrypted bytes that the selector cannot see.
             size = self._socket.recv_into(buffer)
-        except BlockingIOError:
-            return
         except OSError as failed:
-            if type(failed).__name__ not in ("SSLWantReadError", "SSLWantWriteError"):
+            if not would_block(failed):
                 self._end(failed)
             return
         if size:
@@ -375,14 +379,39 @@ class SocketLink:
                     sent -= len(out.popleft())
                 if sent:
                     out[0] = memoryview(out[0])[sent:]
-        except BlockingIOError:
-            pass
         except OSError as failed:
-            if type(failed).__name__ not in ("SSLWantReadError", "SSLWantWriteError"):
+            if not would_block(failed):
                 self._thread.loop.soon(self._end, failed)
                 return
         if out or self._mask != READABLE:
             self._watch(READABLE | (WRITABLE if out else 0), self._ready)
+
+    # Lending the socket. Any thread that holds `IOThread.turn` may call these.
+
+    def lend(self) -> LentSocket:
+        """Stop watching the socket of an idle connection. The core must not write to it before `take_back`."""
+        assert self._socket is not None
+        if self._lent is None:
+            self._unwatch()
+            self._lent = LentSocket(self._socket)
+            self._thread.lent_sockets.add(self._socket)
+        return self._lent
+
+    def take_back(self, received: bytes = b"") -> None:
+        """Continue where the borrower has stopped. `received` are the bytes that it has read and not handled."""
+        lent, self._lent = self._lent, None
+        if lent is None or self._socket is None:
+            return
+        self._thread.lent_sockets.discard(self._socket)
+        self._watch(READABLE, self._ready)
+        if lent.error is not None:
+            self._end(lent.error)
+        elif lent.unsent:
+            self.write([lent.unsent])
+        elif received:
+            self._receiver.received(received)
+        else:
+            self._read()  # so that no request is sent to a node that has closed the connection meanwhile
 
     # Ending.
 
@@ -403,8 +432,12 @@ class SocketLink:
     def _drop(self) -> None:
         if self._socket is not None:
             self._unwatch()
-            self._socket.close()
-            self._socket = None
+            if self._lent is None:
+                self._socket.close()
+            else:
+                self._thread.lent_sockets.discard(self._socket)
+                self._lent.shut_down()
+            self._socket = self._lent = None
 
     def _watch(self, mask: int, call: Any) -> None:
         assert self._socket is not None

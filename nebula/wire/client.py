@@ -88,6 +88,15 @@ class ClientConnection:
             self._waiting.append((self._serial, api_key, version, token))
         return chunks
 
+    def next_correlation_id(self) -> int:
+        """The correlation ID for a request that the caller encodes itself."""
+        self._serial = self._serial + 1 & 0x7FFFFFFF
+        return self._serial
+
+    def expect(self, api_key: int, version: int, token: Any) -> None:
+        """Note that the request with the latest correlation ID is in flight."""
+        self._waiting.append((self._serial, api_key, version, token))
+
     def receive(self, frame: memoryview) -> tuple[Any, int, dict[str, Any]] | list[Buffer] | None:
         """Handle one frame, and return the response as (token, version, body).
 

@@ -112,6 +112,9 @@ class Connection:
         """The time of the first check after a fetch that may wait for long; 0 after another request."""
         self._wire = ClientConnection(settings.client_id, "nebula", __version__)
         self._wire.served = dict(sasl_versions or {})
+        self.next_correlation_id = self._wire.next_correlation_id
+        self.recall: Callable[[], Promise[None]] | None = None
+        """Set while the socket is lent: asks for it, and resolves when it is back."""
         self._authenticates_at_once = bool(sasl_versions)
         self._waiters: deque[PendingRequest] = deque()
         self._versions: dict[tuple[int, int | None], int] = {}
@@ -128,7 +131,7 @@ class Connection:
         self._made_by = loop.now + settings.connect_timeout * 2
         self._timer: LoopTimer | None = None
         self._look_later(self._made_by)
-        self._link: Link = network.connect(address, self, settings.connect_timeout)
+        self.link: Link = network.connect(address, self, settings.connect_timeout)
 
     @property
     def usable(self) -> bool:
@@ -162,6 +165,11 @@ class Connection:
     def in_flight(self) -> int:
         """The number of requests without a response."""
         return len(self._waiters)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the socket may be lent: the connection is usable, not throttled, and between two requests."""
+        return self.usable and not (self._waiters or self._wire.reader.begun) and self.muted_until <= self._loop.now
 
     async def call(
         self, api_key: ApiKey[RequestT, ResponseT], body: RequestT, timeout: float, highest: int | None = None
@@ -219,14 +227,29 @@ class Connection:
         except (TypeError, ValueError, LookupError, AttributeError, struct.error) as wrong:
             promise.reject(InvalidRequest(f"the request cannot be encoded: {wrong}"))
             return promise
+        self._add_waiter(promise, api_key, timeout, body.get("max_wait_ms", 0) / 1000)
+        self.link.write(chunks)
+        return promise
+
+    def adopt(
+        self, api_key: ApiKey[RequestT, ResponseT], version: int, timeout: float
+    ) -> Promise[NodeResponse[ResponseT]]:
+        """Wait for the response to a request that a borrower of the socket has sent, with `next_correlation_id`."""
+        promise = PendingRequest(self._loop)
+        if self.closed is not None:
+            promise.reject(self.closed)
+        else:
+            self._wire.expect(api_key, version, promise)
+            self._add_waiter(promise, api_key, timeout, 0.0)
+        return promise
+
+    def _add_waiter(self, promise: PendingRequest, api_key: int, timeout: float, wait_s: float) -> None:
         if not self._waiters:
-            self._expect_response(body.get("max_wait_ms", 0) / 1000)
+            self._expect_response(wait_s)
         promise.api_key, promise.deadline = api_key, self._loop.now + timeout
         self._waiters.append(promise)
         if self._timer is None:
             self._look_later(self._loop.now + timeout, self._waits_until)
-        self._link.write(chunks)
-        return promise
 
     def _expect_response(self, wait_s: float) -> None:
         """Begin to count the node's silence. A fetch that may wait for longer than a stall counts from its end."""
@@ -238,7 +261,7 @@ class Connection:
 
     def send_unanswered(self, api_key: ApiKey[RequestT, ResponseT], body: RequestT) -> None:
         """Send a request that gets no response (acks=0)."""
-        self._link.write(self._wire.send(api_key, self.version(api_key), body, None, answered=False))
+        self.link.write(self._wire.send(api_key, self.version(api_key), body, None, answered=False))
 
     def version(self, api_key: int, highest: int | None = None) -> int:
         """The version in which a request will be sent.
@@ -258,14 +281,14 @@ class Connection:
     def close(self, error: ClientError | None = None) -> None:
         """Close it; requests that wait fail with `error`."""
         if self.closed is None:
-            self._link.close()
+            self.link.close()
             self.lost(error or ConnectionLost(f"the connection to {self.address} was closed"))
 
     # Called by the host.
 
     def opened(self) -> None:
         self._opened = True
-        self._link.write(self._wire.hello())
+        self.link.write(self._wire.hello())
         if self._authenticates_at_once:
             self._authenticate()
 
@@ -323,7 +346,7 @@ class Connection:
     def _frame(self, frame: memoryview) -> None:
         result = self._wire.receive(frame)
         if isinstance(result, list):
-            self._link.write(result)
+            self.link.write(result)
         elif result is None:
             if self._timer is not None:  # the timeout for connecting; from now on the oldest request has the deadline
                 self._timer.cancel()
@@ -373,7 +396,10 @@ class Connection:
 
     def _reauthenticate(self) -> None:
         self._open_to_calls, self.ready = False, self._loop.promise()
-        self._authenticate()
+        if self.recall is None:
+            self._authenticate()
+        else:
+            self.recall().then(lambda _returned: self._authenticate())
 
     def _look_later(self, due: float, first: float = 0.0) -> None:
         """Look before `due`, but not before `first`."""
