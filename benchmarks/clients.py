@@ -116,7 +116,7 @@ def twisted(at: str, topic: str, what: str, count: int, value: bytes, each: bool
                 if each:
                     seen += (await reader.__anext__()).value is not None
                 else:
-                    seen += sum(record.value is not None for record in await reader.poll(5000))
+                    seen += sum(record.value is not None for record in await reader.poll(max_records=5000))
             await reader.close()
         found.append((count, time.perf_counter() - began, time.process_time() - cpu))
         await client.close()

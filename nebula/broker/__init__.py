@@ -91,7 +91,3 @@ Where to look
 To test a part, take `tests.support.simulator.host.ManualHost`: the production replicas over a simulated disk, with a
 clock that the test controls.
 """
-
-from nebula import moved
-
-moved.install()

@@ -11,18 +11,17 @@ import sys
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
-from functools import cache, wraps
+from functools import cache
 from itertools import pairwise
-from operator import attrgetter
-from typing import Any, TypeVar
+from typing import Any
 
 from nebula.addresses import bare_host, plain_if_address
+from nebula.compat.arguments import renamed_fields
 from nebula.model import NodeName, StartRefused
 from nebula.ports import HIGHEST
 from nebula.supervisor.names import MAX_WORKERS
 from nebula.text_files import UnclearText, decode_text
 
-T = TypeVar("T")
 NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 """The valid node names. They appear in datagrams, logs and the name of the data directory."""
 RACK_LETTERS = 100
@@ -91,23 +90,7 @@ def with_current_names(given: Mapping[str, Any], spelled: Callable[[str], str] =
     return {ALIASES.get(name, name): value for name, value in given.items()}
 
 
-def _accepting_aliases(cls: type[T]) -> type[T]:
-    """Let a dataclass take the deprecated names as keyword arguments, and have them as attributes."""
-    initialize = cls.__init__
-
-    @wraps(initialize)
-    def __init__(self: T, **settings: Any) -> None:
-        # `dataclasses.replace` passes every field, so a deprecated name must win over the current one.
-        renamed = {new: settings.pop(old) for old, new in ALIASES.items() if old in settings}
-        initialize(self, **(settings | renamed))
-
-    cls.__init__ = __init__  # type: ignore[method-assign,assignment]
-    for old, new in ALIASES.items():
-        setattr(cls, old, property(attrgetter(new)))
-    return cls
-
-
-@_accepting_aliases
+@renamed_fields(ALIASES, since="0.3.0")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
     """The settings of one node.

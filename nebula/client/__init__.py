@@ -9,7 +9,6 @@ with Apache Kafka. `base` has their methods, once for all three, and `base_recor
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from nebula import moved
 from nebula.client.base import Block
 from nebula.client.blocking import NebulaClient, Records
 from nebula.client.core.administration.acls import Acl, AclFilter
@@ -24,6 +23,7 @@ from nebula.client.core.producing.schedules import PendingSchedule, TopicSchedul
 from nebula.client.core.records.building import Message
 from nebula.client.core.settings import Settings
 from nebula.client.serialization.serializers import Serializer
+from nebula.compat.exports import exported_from
 from nebula.model import TopicPartition
 
 __all__ = [
@@ -73,4 +73,6 @@ else:
         return getattr(import_module(_LAZY[name]), name)
 
 
-moved.install()
+for _name in __all__:
+    if isinstance(_export := globals()[_name], type):
+        exported_from(__name__)(_export)

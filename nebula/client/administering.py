@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from nebula.client.checked_calls import call, checked
+from nebula.client.checked_calls import as_converted, call
 from nebula.client.core.administration.acls import Acl, AclFilter
 from nebula.client.core.administration.admin import (
     Config,
@@ -234,7 +234,7 @@ class Administration:
         Partitions without a leader are omitted.
         """
         return await self._ask(
-            lambda deadline: describe_quorums(self._core.cluster, checked(places), deadline), timeout
+            lambda deadline: describe_quorums(self._core.cluster, as_converted(places), deadline), timeout
         )
 
     @call
@@ -244,7 +244,7 @@ class Administration:
         """Reassign partitions to the given node IDs; None cancels a reassignment. The cluster copies the data, and
         `moving` shows the progress.
         """
-        return await self._ask(lambda deadline: reassign(self._core.cluster, checked(wanted), deadline), timeout)
+        return await self._ask(lambda deadline: reassign(self._core.cluster, as_converted(wanted), deadline), timeout)
 
     @call
     async def moving(self, *, timeout: float | None = None) -> dict[TopicPartition, Moving]:
@@ -387,7 +387,7 @@ class Administration:
         """
         return await self._ask_about(
             group,
-            lambda deadline: self._core.groups.reset(group, topic, checked(to), deadline, partitions, dry_run),
+            lambda deadline: self._core.groups.reset(group, topic, as_converted(to), deadline, partitions, dry_run),
             timeout,
         )
 
@@ -418,7 +418,7 @@ class Administration:
     ) -> None:
         """Delete the group's committed offsets for some partitions, each (topic, partition)."""
         return await self._ask_about(
-            group, lambda deadline: self._core.groups.delete_offsets(group, checked(places), deadline), timeout
+            group, lambda deadline: self._core.groups.delete_offsets(group, as_converted(places), deadline), timeout
         )
 
     # Transactions.

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from functools import cached_property, partial, wraps
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, cast
 from uuid import UUID
 
 from nebula.client.administering import Administration
 from nebula.client.base_records import BaseRecords, end_normally
-from nebula.client.checked_calls import at_once, call, check_error_types, checked, checked_call, checks_itself
+from nebula.client.checked_calls import at_once, call, check_error_types, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.jobs.dead_letters import LetterRoute
@@ -36,9 +36,10 @@ from nebula.client.core.records.building import Message, RecordValue
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import reading, required
-from nebula.client.workers.letter_hook import PASSING, take_letter
 from nebula.client.workers.letters import end_failed_block
 from nebula.client.workers.methods import WorkerMethods
+from nebula.compat.arguments import renamed_argument
+from nebula.compat.letter_hook import PASSING, take_letter
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -112,7 +113,7 @@ class Block:
         return wraps(function)(blocking if self._blocks else awaiting)
 
 
-class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, BlockT]):
+class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, BlockT]):
     """The methods of all three clients."""
 
     _host: ClientHost
@@ -211,6 +212,9 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
                     host.schedule(host.core.producer.spoil, wrong)
                 raise
             return publish(name, row) if span is None else span.until(publish(name, row))
+
+    def _public_publish(self) -> Callable[..., Any]:
+        return cast(Any, self).publish  # its type depends on the client
 
     def _publish_traced(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Published]:
         if self._tracer is None:
@@ -324,7 +328,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
         if records is not None and not isinstance(records, BaseRecords):
             raise invalid_argument("records", records, "the result of `consume`")
         steps = TransactionSteps(host, records, timeout)
-        return checked(Block(host, steps.begin, steps.end))
+        return cast(BlockT, Block(host, steps.begin, steps.end))
 
     @checked_call
     def dead_letters(
@@ -371,7 +375,7 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
                 await self._publish_letter(verdict, record.topic)
             return verdict is not None
 
-        return checked(Block(self._host, None, end))
+        return cast(BlockT, Block(self._host, None, end))
 
     @call
     async def consume(
@@ -513,9 +517,8 @@ class BaseClient(Administration, WorkerMethods, Generic[RecordsT, FutureT, Block
 
 def _policy(on_invalid: str, odd: str | None) -> str:
     """The policy for invalid records, given by its current or its former name."""
-    if odd is not None and on_invalid not in ("error", odd):
-        raise TypeError("odd is the deprecated name of on_invalid: give only on_invalid")
-    return on_invalid if odd is None else odd
+    conflicts = on_invalid not in ("error", odd)
+    return renamed_argument("odd", odd, "on_invalid", on_invalid, since="0.3.0", conflicts=conflicts)
 
 
 def _patience(timeout: Any) -> float | None:

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self
 
-from nebula.client.checked_calls import call, checked, checked_call
+from nebula.client.checked_calls import as_converted, call, checked_call
 from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
@@ -123,17 +123,17 @@ class BaseRecords:
     @call
     async def seek(self, topic: str, partition: int, offset: Where) -> None:
         """Seek to an offset, "earliest", "latest", a time or an age, as for `consume`."""
-        await self._do(lambda consumer: consumer.seek(TopicPartition(topic, partition), checked(offset)))
+        await self._do(lambda consumer: consumer.seek(TopicPartition(topic, partition), as_converted(offset)))
 
     @call
     async def pause(self, *places: PartitionName) -> None:
         """Pause the given partitions, each (topic, partition); without arguments, pause all."""
-        await self._do(lambda consumer: consumer.pause(checked(places)))
+        await self._do(lambda consumer: consumer.pause(as_converted(places)))
 
     @call
     async def resume(self, *places: PartitionName) -> None:
         """Resume the given partitions; without arguments, resume all."""
-        await self._do(lambda consumer: consumer.pause(checked(places), paused=False))
+        await self._do(lambda consumer: consumer.pause(as_converted(places), paused=False))
 
     async def _do(self, act: Callable[[Consumer], object]) -> None:
         consumer = await self._opened()
@@ -149,7 +149,7 @@ class BaseRecords:
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer is not in a group")
         with self._settling("commit"):
-            await self._host.run(lambda deadline: consumer.commit(deadline, checked(offsets)), timeout)
+            await self._host.run(lambda deadline: consumer.commit(deadline, as_converted(offsets)), timeout)
 
     def _settling(self, operation: str, record: Message | None = None) -> AbstractContextManager[None]:
         return nullcontext() if self._tracer is None else self._tracer.settling(operation, record)

@@ -225,8 +225,8 @@ def raised_by(owner: object, error: BaseException) -> BaseException:
     return without_traceback(error)
 
 
-def checked(argument: Any) -> Any:
-    """An argument as the checks have changed it. The type checker knows only in which forms callers may give it."""
+def as_converted(argument: Any) -> Any:
+    """Cast an argument that `checked_call` has converted: its annotation describes the value before the conversion."""
     return argument
 
 

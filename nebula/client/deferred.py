@@ -8,12 +8,11 @@ import signal
 import socket
 import threading
 import time
-import warnings
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, Unpack
 from weakref import WeakSet
 
 from twisted.internet.base import ReactorBase
@@ -56,6 +55,7 @@ from nebula.client.endpoints import TLSCreator as TLSCreator
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster
 from nebula.client.session import STOPPED_S
+from nebula.compat.arguments import accepts_both_poll_orders
 from nebula.errors.client import (
     ClientError,
     ConnectionLost,
@@ -102,34 +102,6 @@ def fired(method: Callable[P, Any], run: Callable[[Any], Any] = _started) -> Cal
     return not_a_coroutine(call, method)
 
 
-def either_order(poll: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """Accept `poll(max_records, timeout)` too: releases have had both orders.
-
-    Two integers are ambiguous.
-    The smaller one then limits the records, because a caller may skip those that it did not ask for.
-    """
-
-    @wraps(poll)
-    def call(self: Any, /, *args: Any, **more: Any) -> T:
-        counts = [each for each in args if isinstance(each, int) and each > 0]
-        if len(args) == 1 and "timeout" in more:
-            more["max_records"], args = args[0], ()
-        elif len(args) == len(counts) == 2:
-            if args[0] != args[1]:
-                args = args[0], min(counts)
-                named = f"poll(timeout={args[0]}, max_records={args[1]})"
-                warnings.warn(
-                    f"this call is interpreted as {named}: pass the arguments by name", FutureWarning, stacklevel=2
-                )
-        elif len(args) == 2 and isinstance(args[0], int) and args[0]:
-            args = args[::-1]
-        elif len(args) == 1 and counts and not more:
-            args *= 2
-        return poll(self, *args, **more)
-
-    return call
-
-
 def _publishing(method: Callable[P, Deferred[Any]]) -> Callable[P, Deferred[Published]]:
     """Tell type checkers what the Deferred fires with."""
     return method
@@ -159,12 +131,12 @@ class Subscription(AwaitedRecords, Fires):
 
     _poll = fired(BaseRecords.poll)
 
-    @either_order
+    @accepts_both_poll_orders
     def poll(self, timeout: float | None = None, max_records: int = DEFAULT_MAX_RECORDS) -> Deferred[list[Message]]:  # type: ignore[override]
         """Fires with at least one record, or with none when `timeout` seconds have passed.
 
-        Name the arguments. Of two positional integers the first is `timeout` and the smaller is `max_records`,
-        with a warning. A single one counts as both.
+        Name the arguments. Of two positional integers the first is `timeout` and the smaller is `max_records`.
+        A single one counts as both. Such calls warn, because the other clients interpret them differently.
         """
         return self._poll(timeout, check_integer("max_records", max_records, 1))
 

@@ -54,7 +54,7 @@ class GaveUp(TimedOut):
 class IOThread:
     """The core's `Network` and `Environment`, and the way into the core for other threads."""
 
-    def __init__(self, tls: ssl.SSLContext | None = None, on_start: Callable[[], object] = int) -> None:
+    def __init__(self, tls: ssl.SSLContext | None = None, on_start: Callable[[], object] = lambda: None) -> None:
         """`on_start` is called when the thread starts, which is with the first call."""
         self.loop = Loop(time.monotonic())
         self.loop.on_error, self.loop.new_lock = self._bug, threading.Lock

@@ -27,6 +27,7 @@ from nebula.client.core.settings import (
 from nebula.client.core.values import (
     check_integer,
 )
+from nebula.compat.arguments import renamed_argument
 from nebula.errors.client import InvalidArgument
 
 if TYPE_CHECKING:
@@ -67,9 +68,10 @@ def cluster(
     port = None if port is None else check_integer("port", port, 1, 65535)
     addresses = addresses_of(HERE if brokers is None else brokers, port)
     if "patience" in settings:
-        if "stall_timeout" in settings:
-            raise TypeError("patience is the deprecated name of stall_timeout: give only stall_timeout")
-        settings["stall_timeout"] = CHECKS["Span"]("patience", settings.pop("patience"))
+        seconds = CHECKS["Span"]("patience", settings.pop("patience"))
+        settings["stall_timeout"] = renamed_argument(
+            "patience", seconds, "stall_timeout", None, since="0.3.0", conflicts="stall_timeout" in settings
+        )
     known = made(Settings, settings, list(OF_CLIENT), OF_CONSUME)
     if known.password and not known.user:
         raise InvalidArgument("a password was given without a user: give both")

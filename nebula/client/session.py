@@ -118,7 +118,7 @@ class ClientSession(ClientHost):
 
     def start(self, task: Coroutine[Any, Any, None]) -> Callable[[], object]:
         threading.Thread(target=copy_context().run, args=(at_once, task), name="nebula-worker", daemon=True).start()
-        return int
+        return lambda: None  # a thread cannot be cancelled
 
     async def shut(self, timeout: float | None) -> None:
         self.live.close(timeout)

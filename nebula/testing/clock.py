@@ -121,7 +121,9 @@ def _has_the_time(node: NebulaNode) -> bool:
     return not node.clock.doubt_ms() and abs(node.clock.wall_ms() / 1000 - node.clock.wall_s()) < 1
 
 
-async def until(node: NebulaNode, what: str, check: Callable[[], object], progress: Callable[[], int] = int) -> None:
+async def until(
+    node: NebulaNode, what: str, check: Callable[[], object], progress: Callable[[], int] = lambda: 0
+) -> None:
     """Wait on a node's reactor until `check` returns something true.
 
     :param progress: returns a count. The timeout begins again whenever that changes.

@@ -193,7 +193,6 @@ class ClientTests(SynchronousTestCase):
         for given, count, taken in (
             ((30, 1), 1, "timeout=30, max_records=1"),
             ((2, 500), 2, "timeout=2, max_records=2"),
-            ((500, 0.5), 5, None),
             ((0.5, 500), 5, None),
         ):
             reader.seek("stars", 0, 0)
@@ -205,6 +204,22 @@ class ClientTests(SynchronousTestCase):
         for given in ((500, 0.5), (0.5, 500), (1, 500)):
             self.assertEqual(self.memory.result(reader.poll(*given), self), [])
         self.flushWarnings()
+
+    def test_poll_warns_where_the_clients_differ(self) -> None:
+        """If this failed, `poll(2)` would silently limit the records here, and only the time in the other clients."""
+        self.memory.result(self.client.publish_many("stars", [(None, "v")] * 5, partition=0), self)
+        reader = self.memory.result(self.client.consume("stars", 0), self)
+        for args, keywords, count, categories in (
+            ((2,), {}, 2, [FutureWarning]),
+            ((500, 0.5), {}, 5, [DeprecationWarning]),
+            ((2,), {"timeout": 1}, 2, [DeprecationWarning]),
+            ((2.0,), {}, 5, []),
+            ((2,), {"max_records": 3}, 3, []),
+        ):
+            reader.seek("stars", 0, 0)
+            self.assertEqual(len(self.memory.result(reader.poll(*args, **keywords), self)), count)
+            warned = [each["category"] for each in self.flushWarnings() if each["filename"] == __file__]
+            self.assertEqual(warned, categories)
 
     def after(self, deferred: Deferred[Any]) -> Deferred[Any]:
         self.memory.pump(0.1)

@@ -53,6 +53,7 @@ from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import SlicedQueue, SocketClass
 from nebula.broker.replicas.commit_budget import BudgetAccount, CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
+from nebula.compat.arguments import renamed_argument
 from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors
 from nebula.wire.fast_produce import SingleBatchReader
@@ -647,9 +648,11 @@ class NodeServer(Factory):
         `everyday`, `lanes` and `log_in` are the deprecated names of `produce_shortcut`,
         `fast_path` and `begin_authentication`.
         """
-        produce_shortcut = everyday if produce_shortcut is None else produce_shortcut
-        fast_path = lanes if fast_path is None else fast_path
-        begin_authentication = log_in or begin_authentication
+        produce_shortcut = renamed_argument("everyday", everyday, "produce_shortcut", produce_shortcut, since="0.3.0")
+        fast_path = renamed_argument("lanes", lanes, "fast_path", fast_path, since="0.3.0")
+        self.begin_authentication = renamed_argument(
+            "log_in", log_in, "begin_authentication", begin_authentication, since="0.3.0"
+        )
         self.reactor = reactor
         self.waiting_clients = SlicedQueue(reactor)
         """The connections with requests that were read, and wait for a time slice."""
@@ -662,11 +665,7 @@ class NodeServer(Factory):
         self.sockets = ClientSockets(reactor, produce_shortcut, fetches, fast_path, self.budget)
         if fast_path is not None:
             self.share_with(fast_path)
-        self.dispatch, self.produce_shortcut, self.begin_authentication = (
-            dispatch,
-            produce_shortcut,
-            begin_authentication,
-        )
+        self.dispatch, self.produce_shortcut = dispatch, produce_shortcut
 
     def share_with(self, fast_path: FastPath) -> None:
         """Let the fast path use the server's histograms, its commit budget and its memory limits."""

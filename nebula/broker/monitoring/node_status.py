@@ -27,7 +27,7 @@ from nebula.platforms import own_resident_bytes
 def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
     """The facts that are constant while the process runs. `addresses` are those for clients."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
-    given = {name: _shown(settings, name) for name in settings.given - shadowed}
+    given = {name: _shown(settings, ALIASES.get(name, name)) for name in settings.given - shadowed}
     shared = (each.name for each in SETTABLE if each.name not in PER_NODE_SETTINGS)
     return {
         "version": __version__,

@@ -7,7 +7,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from nebula.client._compat import CONSUME_LAYOUTS, reads_old_pickles, unpacked_as
 from nebula.client.core.administration.acls import AclCalls
 from nebula.client.core.administration.admin import TopicCalls, UserCalls
 from nebula.client.core.administration.groups import GroupCalls
@@ -33,6 +32,8 @@ from nebula.client.core.records.building import Message
 from nebula.client.core.settings import Settings, Span
 from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.values import invalid_argument
+from nebula.compat.pickles import CONSUME_LAYOUTS, reads_old_pickles
+from nebula.compat.rows import unpacked_as
 from nebula.errors.client import (
     ClientClosed,
     ClientError,

@@ -1,13 +1,15 @@
-"""The texts under the fields of a class, for `help()`, the manual and commands.
-They stand in the source alone, once."""
+"""Reads the docstrings of a class's fields from its source, for `help()` and the manual."""
 
 from __future__ import annotations
 
 import ast
 import inspect
+import sys
 from functools import cache
 from itertools import pairwise
 from typing import TypeVar
+
+from nebula.compat.exports import DEFINING_MODULES
 
 C = TypeVar("C", bound=type)
 
@@ -16,13 +18,13 @@ C = TypeVar("C", bound=type)
 def field_texts(cls: type) -> dict[str, str]:
     """The docstring of each field of a class; empty if the source is unavailable."""
     try:
-        (table,) = ast.parse(inspect.getsource(cls)).body
-    except (OSError, TypeError, SyntaxError):
+        module = ast.parse(inspect.getsource(sys.modules[DEFINING_MODULES.get(cls, cls.__module__)]))
+    except (KeyError, OSError, TypeError, SyntaxError):
         return {}
-    assert isinstance(table, ast.ClassDef)
+    bodies = {each.name: each.body for each in module.body if isinstance(each, ast.ClassDef)}
     return {
         ast.unparse(field.target): " ".join(str(text.value.value).split())
-        for field, text in pairwise(table.body)
+        for field, text in pairwise(bodies.get(cls.__name__, []))
         if isinstance(field, ast.AnnAssign) and isinstance(text, ast.Expr) and isinstance(text.value, ast.Constant)
     }
 

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from nebula.client._compat import SETTINGS_LAYOUTS, former_keyword, reads_old_pickles
 from nebula.client.core.field_texts import fields_in_help
+from nebula.compat.arguments import renamed_fields
+from nebula.compat.pickles import SETTINGS_LAYOUTS, reads_old_pickles
 
 if TYPE_CHECKING:
     from ssl import SSLContext
@@ -33,7 +34,7 @@ DEFAULT_MAX_POLL_INTERVAL = 300.0
 
 
 @fields_in_help
-@former_keyword("patience", "stall_timeout")
+@renamed_fields({"patience": "stall_timeout"}, since="0.3.0")
 @reads_old_pickles(*SETTINGS_LAYOUTS)
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
@@ -65,7 +66,7 @@ class Settings:
     stall_timeout: Span = 1.0
     """How long a node may be silent while a request is in flight. After that the client asks other nodes for the
     current leaders, and probes the node on a new connection. If the probe stalls as long, the client closes the node's
-    connections. Formerly `patience`."""
+    connections."""
 
     connect_timeout: Span = 3.0
     """Timeout of one attempt to connect."""

@@ -5,5 +5,5 @@ Like `nebula.client.base`, this is written once for all three clients. A job pas
 - `methods`: the public methods. They check their arguments, and run a pool.
 - `pool`: takes jobs from a source, and ends each attempt with an outcome.
 - `handler`: one call of the program's handler.
-- `letters`: publishes dead letters, which `letter_hook` shows to a client's subclass.
+- `letters`: publishes dead letters.
 """

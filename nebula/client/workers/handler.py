@@ -148,7 +148,7 @@ class Handler:
         if not isinstance(result, Future) and not hasattr(result, "__await__"):
             return result
         if self._host.blocks and not isinstance(result, Future):
-            getattr(result, "close", int)()
+            getattr(result, "close", lambda: None)()
             raise WorkerFault from invalid_argument("handler", self._function, ASYNC_HANDLER)
         if hasattr(result, "addBoth"):  # a Deferred gives its result only to the first of the records that share it
             if (outcome := vars(result).get("_nebula_outcome")) is None:

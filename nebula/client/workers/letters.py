@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
 from nebula.client.administering import Administration
-from nebula.client.checked_calls import checked
 from nebula.client.core.administration.letter_topics import create_letter_topic
 from nebula.client.core.client import Core
 from nebula.client.core.jobs.dead_letters import LetterRoute, without_traceback
@@ -17,7 +17,7 @@ from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.transactions import TransactionPhase
 from nebula.client.core.records.building import Message, size_of
 from nebula.client.serialization.methods import SchemaMethods
-from nebula.client.workers.letter_hook import PassingLetter
+from nebula.compat.letter_hook import PassingLetter
 from nebula.errors.client import ClientError, InvalidArgument, NoSuchTopic, RecordTooLarge
 
 BATCH_BYTES, DEFAULT_MAX_MESSAGE_BYTES = 100, 1 << 20
@@ -55,8 +55,15 @@ def end_failed_block(
     return route.letter(record, error, group)
 
 
-class LetterMethods(SchemaMethods):
+class LetterMethods(Administration, SchemaMethods):
     """The part of `nebula.client.base.BaseClient` that publishes dead letters."""
+
+    def _public_publish(self) -> Callable[..., Any]:
+        """Return the client's `publish` method, which an application's subclass may have overridden."""
+        raise NotImplementedError
+
+    def _publish_traced(self, topic: str, timeout: float | None, *record: Any) -> Awaitable[Any]:
+        raise NotImplementedError
 
     async def _publish_letter(self, letter: dict[str, Any], source: str) -> None:
         """Publish a dead letter, without its traceback if that does not fit. A refusal would abort a transaction, so it
@@ -79,15 +86,15 @@ class LetterMethods(SchemaMethods):
         """Whether a dead letter is known to fit its topic. A missing topic is taken to get the usual limit."""
         size = size_of(letter["key"], letter["value"], letter["headers"]) + BATCH_BYTES
         try:
-            limit = (await checked(Administration).topic_configs(self, letter["topic"])).get("max.message.bytes")
-            return size <= (DEFAULT_MAX_MESSAGE_BYTES if limit is None else int(limit.value))
+            limit = (await Administration.topic_configs(self, letter["topic"])).get("max.message.bytes")
+            return size <= (DEFAULT_MAX_MESSAGE_BYTES if limit is None or limit.value is None else int(limit.value))
         except ClientError as failed:
             return isinstance(failed, NoSuchTopic) and size <= DEFAULT_MAX_MESSAGE_BYTES
 
     async def _publish_unchanged(self, letter: dict[str, Any], source: str) -> None:
         """A subclass's `publish` may encode values, and a dead letter's are encoded already."""
         store = partial(self._store_letter, source)
-        await PassingLetter(letter, store).pass_through(checked(self).publish, self._host.blocks)
+        await PassingLetter(letter, store).pass_through(self._public_publish(), self._host.blocks)
 
     async def _store_letter(self, source: str, topic: str, *record: Any) -> Any:
         """Publish a dead letter of `source`. A missing topic is created first, because the broker's defaults would let
@@ -100,8 +107,8 @@ class LetterMethods(SchemaMethods):
 
         if not core.cluster.metadata.partitions(topic):
             try:
-                await checked(self)._ask(create, None)
+                await self._ask(create, None)
             except ClientError as failed:  # publishing gives the reason for a refusal
                 if is_transient(failed):
                     raise
-        return await checked(self)._publish_traced(topic, *record)
+        return await self._publish_traced(topic, *record)

@@ -16,9 +16,9 @@ from nebula.client.checked_calls import (
     NonNegativeSpan,
     TopicOrder,
     WorkerOrder,
+    as_converted,
     call,
     check_error_types,
-    checked,
     checked_call,
 )
 from nebula.client.core.arguments import suggest_argument
@@ -241,13 +241,17 @@ class WorkerMethods(LetterMethods):
         _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
         rules = RetryRules(
-            check_error_types("errors", errors), tries, *checked((pause, retry_for, max_pause, give_up_on))
+            check_error_types("errors", errors), tries, *as_converted((pause, retry_for, max_pause, give_up_on))
         )
-        options = SourceOptions(concurrency, order, buffer, checked(stop_timeout), checked(timeout), prefetch=prefetch)
+        options = SourceOptions(
+            concurrency, order, buffer, as_converted(stop_timeout), as_converted(timeout), prefetch=prefetch
+        )
         options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
-        decode = partial(checked(SchemaMethods).decode, self)
+        decode = partial(SchemaMethods.decode, self)
         decoding = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
-        attempts = PoolOptions(rules, letter_route(dead_letter_topic, topic), checked(time_limit), context == "thread")
+        attempts = PoolOptions(
+            rules, letter_route(dead_letter_topic, topic), as_converted(time_limit), context == "thread"
+        )
         pool = self._new_pool(host, decoding, attempts, self._publish_letter, host.tracer(group))
         await pool.run(topic, given, source_options(given, options, stop))
 

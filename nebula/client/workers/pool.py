@@ -299,7 +299,7 @@ class HandlerPool:
                 error = DeliveryUnknown(f"{text} while publishing was stalled") if in_outage else TimeoutError(text)
                 error.__traceback__ = traceback_of(attempt.call, attempt.thread)
                 if self._timed.get((slot, job)) is attempt and self._timed.pop((slot, job), None) is not None:
-                    self._cancels.pop(slot, int)()
+                    self._cancels.pop(slot, lambda: None)()
                     overdue = [each for each in (*overdue, slot) if host.blocks and not each.has_ended]
                     if len(overdue) >= limit:
                         self._source.stop(TimeoutError(TOO_MANY_OVERDUE.format(count=len(overdue), seconds=seconds)))

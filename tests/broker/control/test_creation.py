@@ -82,7 +82,7 @@ class CapTests(SynchronousTestCase):
     def test_no_more_than_the_cluster_may_have(self) -> None:
         """Broken: one client fills every node's memory and disk with partitions,
         by one topic after the other or by many at once."""
-        node = ManualBroker(partitions_most=5)
+        node = ManualBroker(max_partitions=5)
         rows = [
             {"name": f"t{number}", "num_partitions": 2, "replication_factor": 1, "assignments": [], "configs": []}
             for number in range(4)

@@ -8,7 +8,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from nebula.assignors.protocol import decode_assignment
-from nebula.client._compat import unpacked_as
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.apis import ApiKey, RequestT, ResponseT
 from nebula.client.core.connections.cluster import Cluster
@@ -18,6 +17,7 @@ from nebula.client.core.consuming.starts import Start, partition_offsets, starts
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
 from nebula.client.core.membership.coordinated_group import LEAVES
+from nebula.compat.rows import unpacked_as
 from nebula.errors.client import (
     ClientError,
     GroupNotEmpty,

@@ -108,7 +108,7 @@ class Cluster:
         """Whether any node has ever responded."""
         self._sasl_versions: SaslVersions | None = None
         """The SASL versions of the latest connection attempt. After a failed one, the next asks for them again."""
-        self.may_create: Callable[[str], object] = bool
+        self.may_create: Callable[[str], object] = lambda _topic: True
         """Whether publishing to a missing topic of this name may have the broker create it."""
         self.not_found: dict[str, ClientError] = {}
         """The topics that callers are waiting for, each with the error of the last attempt."""

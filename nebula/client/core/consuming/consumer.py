@@ -79,7 +79,7 @@ class Consumer:
         self._has_raised = False
         """Whether the last poll has raised the error of a partition."""
         self._bounded = False
-        self.on_news: Callable[[], object] = int
+        self.on_news: Callable[[], object] = lambda: None
         """Called when `poll` may have records or an error. A worker uses this instead of `wait`."""
         self.batch: Sequence[Message] = ()
         """The records that the program has last polled."""

@@ -10,7 +10,6 @@ from numbers import Real
 from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import uuid4
 
-from nebula.client._compat import reads_old_pickles
 from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.connections.apis import API_VERSIONS
 from nebula.client.core.connections.cluster import Cluster
@@ -18,6 +17,7 @@ from nebula.client.core.consuming.starts import duration_ms, timestamp_ms
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.producing.batches import outgoing, topic_name
 from nebula.client.core.values import MILLISECOND, check_integer, check_text, invalid_argument, of_datetime
+from nebula.compat.pickles import reads_old_pickles
 from nebula.errors.client import LEVEL_TOO_LOW as LEVEL_ERROR_CODE
 from nebula.errors.client import (
     InvalidArgument,

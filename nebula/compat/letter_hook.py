@@ -11,8 +11,6 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
-from nebula.client.core.jobs.dead_letters import HEADER
-
 PublishRecord = Callable[..., Awaitable[Any]]
 """Takes the topic, timeout, key, value, partition, headers and timestamp, and bypasses a subclass."""
 PASSING: dict[int, PassingLetter] = {}
@@ -29,7 +27,7 @@ class PassingLetter:
 
     async def pass_through(self, publish: Callable[..., Any], blocks: bool) -> None:
         """Store the letter, even if `publish` refuses bytes or drops it, and raise a refusal that `publish` hides."""
-        identity = id(dict(self._letter["headers"])[HEADER + "error"])
+        identity = id(dict(self._letter["headers"])["dead.error"])
         PASSING[identity] = self
         try:
             with suppress(Exception):

@@ -1,10 +1,11 @@
 """The import paths of earlier releases."""
 
 from importlib import import_module
+from importlib.util import find_spec
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.moved import MOVED, MovedModules
+from nebula.compat.modules import MOVED
 from nebula.supervisor import entry
 
 TIER = "quick"
@@ -16,8 +17,9 @@ class MovedModuleTests(SynchronousTestCase):
         for name in MOVED:
             self.assertTrue([each for each in vars(import_module(f"nebula.{name}")) if each[0] != "_"], name)
         self.assertIs(import_module("nebula.workers.entry").run, entry.run)
+        self.flushWarnings()
 
     def test_other_modules_are_not_found(self):
         """If this failed, Nebula would interfere with the imports of other packages."""
-        for name in ("other.workers.entry", "nebula.workers.other"):
-            self.assertIsNone(MovedModules().find_spec(name))
+        for name in ("moved", "json.workers", "nebula.workers.other"):
+            self.assertIsNone(find_spec(name))

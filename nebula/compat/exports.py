@@ -1,0 +1,29 @@
+"""Makes exported classes report their public module. Pickles then name that module, and not a file that may move."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from typing import TypeVar
+
+C = TypeVar("C", bound=type)
+
+DEFINING_MODULES: dict[type, str] = {}
+"""The module that has the source of each exported class."""
+
+
+def exported_from(package: str) -> Callable[[C], C]:
+    """Return a class decorator that adds the class to `package`, and sets its `__module__` accordingly."""
+
+    def export(cls: C) -> C:
+        public = vars(sys.modules[package])
+        defining = vars(sys.modules[DEFINING_MODULES.setdefault(cls, cls.__module__)])
+        # `typing.get_type_hints` and pydantic look up the names in a class's annotations in its `__module__`.
+        for name in defining.keys() & re.findall(r"\w+", " ".join(map(str, cls.__annotations__.values()))):
+            public.setdefault(name, defining[name])
+        public[cls.__name__] = cls
+        cls.__module__ = package
+        return cls
+
+    return export
