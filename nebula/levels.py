@@ -158,6 +158,8 @@ RECURRING_SCHEDULES: Level = EIGHTH
 CONSOLE_POSITIONS: Level = NINTH
 """The console forwards the requests for a group's position to its coordinator.
 Two nodes that support them use them at once."""
+JOB_STEERING: Level = NINTH
+"""The peer calls that list and steer jobs, and resends of selected dead letters."""
 MOVES_WITHOUT_OFFSETS: Level = NINTH
 """Term markers carry the membership changes of all topics but the internal ones."""
 OWNED_RETRIES: Level = NINTH

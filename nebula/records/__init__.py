@@ -10,5 +10,6 @@ formats v0 and v1. `history` defines when a copy of a log may be continued.
 `excerpts` makes batches with some records of another. `retries` is the format of a queue's waiting retries, and
 `committed_retries` that of a consumer group's. `committed_progress` says which of its records are finished, and
 `group_resets` keeps that through a reset. `resends` records which dead letters were resent.
+`job_selection` selects jobs by their IDs or errors.
 `celery_topics` has the configs of the Celery transport's topics.
 """

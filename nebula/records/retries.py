@@ -26,7 +26,7 @@ from urllib.parse import quote, unquote
 
 from nebula.records.letters import LetterOrigin, topic_name_part
 from nebula.records.record import HeaderPair
-from nebula.records.schedules import MAX_TARGET_LENGTH
+from nebula.records.schedules import AT, MAX_TARGET_LENGTH
 
 PREFIX = "retry."
 """The prefix of retry topics, and of the headers of their records."""
@@ -93,6 +93,13 @@ class RetryState(NamedTuple):
         if not all(0 <= each < 1 << 63 for each in (partition, offset, attempts, deliveries, elapsed_ms, due_ms)):
             return None
         return cls(topic, partition, offset, timestamp, attempts, deliveries, elapsed_ms, due_ms, error)
+
+
+def brought_forward(headers: Sequence[HeaderPair], state: RetryState, due_ms: int) -> list[HeaderPair]:
+    """The headers of a retry's schedule with an earlier due time. The skipped pause uses none of the retry time."""
+    skipped_ms = max(0, state.due_ms - due_ms)
+    times = {AT: due_ms, DUE: state.due_ms - skipped_ms, ELAPSED: max(0, state.elapsed_ms - skipped_ms)}
+    return [(name, b"%d" % times[name] if name in times else value) for name, value in headers]
 
 
 def resent_job_headers(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
@@ -12,6 +11,7 @@ from typing import NamedTuple
 from nebula.broker.process.jobs import Job
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import walk
+from nebula.records.job_selection import error_pattern, first_line
 from nebula.records.letters import failure_of
 from nebula.records.record import read_records
 from nebula.records.resends import ResendProgress
@@ -19,12 +19,10 @@ from nebula.records.tier_objects import AbortedRow
 
 SPAN_BYTES = 4 << 20
 """The bytes of a log whose counts are kept together. If the first offset moves into a span, that is read again."""
-MAX_ERROR_LENGTH, MAX_GROUP_LENGTH = 200, 1000
+MAX_GROUP_LENGTH = 1000
 MAX_PATTERNS, MAX_TYPES, MAX_GROUPS = 50, 100, 1000
 """The number of keys from which a new error is counted by its type, by its group, and without a group."""
 RECORDS_PER_STEP = 500
-NUMBER = re.compile(r"\b(?:0x)?[0-9a-f]*\d[0-9a-f]*(?:-[0-9a-f]{4,})*\b|\d+")
-"""A decimal or hexadecimal number, or a UUID."""
 
 
 class ErrorKey(NamedTuple):
@@ -65,8 +63,8 @@ def count_letters(
                 for record in read_records(chunk, at):
                     failure = failure_of(record.headers) if first <= record.offset < end else None
                     if failure is not None and not resent.was_resent(record.offset, failure.group):
-                        error = failure.error[:MAX_ERROR_LENGTH].partition("\n")[0]
-                        key = ErrorKey(failure.group[:MAX_GROUP_LENGTH], NUMBER.sub("#", error))
+                        error = first_line(failure.error)
+                        key = ErrorKey(failure.group[:MAX_GROUP_LENGTH], error_pattern(error))
                         add_count(counts, key, ErrorCount(1, record.timestamp, error))
                     if (unrested := (unrested + 1) % RECORDS_PER_STEP) == 0:
                         yield

@@ -26,6 +26,7 @@ Rules:
 - `service`: the schedule topics that this node leads; reports, metrics and health problems. Begin here.
 - `scheduler`: the loop of one schedule topic.
 - `index`: the pending schedules, by ID and by due time. `log_reader`: fills the index, and reads due records.
+- `steering`: lists, runs and discards a queue's waiting retries. `retry_labels`: counts them by error.
 - `pending_limit`: refuses schedules beyond the maximum of a topic.
 - `batching`: turns due schedules into batches that the target accepts.
 - `transactions`: the transactional producer, and the peer calls that serve it.

@@ -7,11 +7,12 @@ from typing import Literal
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.control.calls import ControllerUnreachable
 from nebula.broker.kafka.calls import APPEND_ERRORS
-from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
+from nebula.broker.schedules.types import RecentDeliveries, RetryAction, RetryCount, ScheduleStatus, SteeringStep
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.transactions import TransactionRefused
-from nebula.levels import SCHEDULES
+from nebula.levels import JOB_STEERING, SCHEDULES
 from nebula.model import NotLeading, Offset
+from nebula.records.job_selection import JobSelection
 
 TransactionAction = Literal["begin", "commit", "abort"]
 CALL_S = 5.0
@@ -44,3 +45,14 @@ def get_schedule_status(topic: str, count: int, /) -> ScheduleStatus:
 @peer_call("schedule_deliveries", READ_ONLY, NotLeading, since=SCHEDULES, timeout_s=CALL_S)
 def get_recent_deliveries(topic: str, after: int, /) -> RecentDeliveries:
     """The deliveries of a schedule topic after the one with this serial number."""
+
+
+@peer_call("retry_errors", READ_ONLY, NotLeading, since=JOB_STEERING, timeout_s=CALL_S)
+def count_retry_errors(topic: str, /) -> list[RetryCount]:
+    """The waiting retries in a schedule topic that the receiver leads, by topic and error."""
+
+
+@peer_call("steer_retries", LEADER_TERM, *APPEND_ERRORS, since=JOB_STEERING)
+def steer_retries(topic: str, action: RetryAction, jobs: JobSelection, start: Offset, end: Offset, /) -> SteeringStep:
+    """Count, run or discard some of the selected retries between two offsets of a schedule topic.
+    With a negative `end`, nothing changes, and the result has the offsets of the first step."""

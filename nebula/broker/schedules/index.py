@@ -2,6 +2,7 @@
 
 A schedule takes about 160 bytes whatever its size, because it is one integer, an *entry*: its due time, its offset,
 and a 96-bit digest of its ID. Entries therefore sort by due time, and then in the order in which they were written.
+The entry of a queue's retry also has a label, which `retry_labels` explains.
 
 An entry stays in its heap when its schedule is replaced or cancelled.
 It is then *stale*, and is dropped at the top of the heap or by `drop_stale`.
@@ -18,6 +19,7 @@ from heapq import heapify, heappop, heappush
 from itertools import islice
 from typing import NamedTuple
 
+from nebula.broker.schedules.retry_labels import LABEL_BITS, RetryFields, RetryLabels
 from nebula.model import Offset
 from nebula.records.recurrences import Recurrences
 from nebula.records.schedules import CANCELLED, PROGRESS, DueRow, RuleDeclaration, ScheduleProgress
@@ -25,9 +27,10 @@ from nebula.records.schedules import CANCELLED, PROGRESS, DueRow, RuleDeclaratio
 Entry = int
 Digest = int
 DIGEST_BYTES = 12
-OFFSET_SHIFT = 8 * DIGEST_BYTES
+LABEL_SHIFT = 8 * DIGEST_BYTES
+OFFSET_SHIFT = LABEL_SHIFT + LABEL_BITS
 DUE_SHIFT = OFFSET_SHIFT + 63
-DIGEST_MASK, OFFSET_MASK = (1 << OFFSET_SHIFT) - 1, (1 << 63) - 1
+DIGEST_MASK, LABEL_MASK, OFFSET_MASK = (1 << LABEL_SHIFT) - 1, (1 << LABEL_BITS) - 1, (1 << 63) - 1
 TABLES = 64
 """The number of hash tables. A single one would stall the node, and need twice its memory, whenever it grows."""
 SLICE = 2000
@@ -45,6 +48,10 @@ def due_of(entry: Entry) -> int:
 
 def offset_of(entry: Entry) -> Offset:
     return entry >> OFFSET_SHIFT & OFFSET_MASK
+
+
+def label_of(entry: Entry) -> int:
+    return entry >> LABEL_SHIFT & LABEL_MASK
 
 
 def _entry(due_ms: int, offset: Offset, digest: Digest) -> Entry:
@@ -84,6 +91,7 @@ class ScheduleIndex:
         """By producer ID, the records of open transactions that no committed record follows."""
         self._held: dict[Digest, Entry] = {}
         """Due entries whose IDs an open transaction has written (rule 2)."""
+        self.labels = RetryLabels()
         self.recurrences = Recurrences()
         self._recurring: dict[Digest, bytes] = {}
         """The IDs that `recurrences` knows."""
@@ -96,11 +104,17 @@ class ScheduleIndex:
 
     # ── following the log ───────────────────────────────────────────────────────────────────────────────────────────
 
-    def add(self, rows: Iterable[DueRow], producer_id: int | None = None) -> None:
-        """Apply records. `producer_id`: they belong to its open transaction.
+    def add(
+        self,
+        rows: Iterable[DueRow],
+        producer_id: int | None = None,
+        retries: Iterator[RetryFields | None] | None = None,
+    ) -> None:
+        """Apply records. `producer_id`: they belong to its open transaction. `retries` has an item for each.
         Invalid schedules are due at once, to be refused."""
         written = None if producer_id is None else self._open.setdefault(producer_id, {})
         for offset, schedule_id, due_ms in rows:
+            retry = retries and next(retries)
             if not isinstance(due_ms, int):
                 self._add_recurring(offset, schedule_id, due_ms, producer_id)
                 continue
@@ -111,6 +125,8 @@ class ScheduleIndex:
             digest = digest_of(schedule_id)
             entry = due_ms << DUE_SHIFT | offset << OFFSET_SHIFT | digest
             if written is None:
+                if retry and due_ms != CANCELLED:
+                    entry |= self.labels.acquire(*retry) << LABEL_SHIFT
                 self._commit(digest, entry)
             else:
                 written[digest] = entry
@@ -198,6 +214,8 @@ class ScheduleIndex:
             self.pending -= 1
             self.due -= before < self._boundary
             self._held.pop(digest, None)
+            if label := before >> LABEL_SHIFT & LABEL_MASK:
+                self.labels.release(label)
         if entry >= 0:
             table[digest] = entry
             self.pending += 1
@@ -270,6 +288,10 @@ class ScheduleIndex:
             return True
         return False
 
+    def is_in_transaction(self, entry: Entry) -> bool:
+        """Whether an open transaction has written an entry's ID."""
+        return bool(self._open) and self._is_open(entry & DIGEST_MASK)
+
     def _is_open(self, digest: Digest) -> bool:
         is_written = any(digest in written for written in self._open.values())
         return is_written or any(digest in written for written in self._open_progress.values())
@@ -333,6 +355,12 @@ class ScheduleIndex:
                 yield entry
             for child in range(2 * at + 1, min(2 * at + 3, len(heap))):
                 heappush(frontier, (heap[child], child, heap))
+
+    def slices(self) -> Iterator[list[Entry]]:
+        """All pending entries, in no order. The index may change between two slices."""
+        for table in self._tables:
+            entries = list(table.values())
+            yield from (entries[at : at + SLICE] for at in range(0, len(entries), SLICE))
 
     def drop_stale(self) -> Iterator[None]:
         """Drop the stale entries at the top of each heap, and all of them if they are many.

@@ -11,9 +11,10 @@ from twisted.logger import Logger
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.schedules.index import Entry, ScheduleIndex, offset_of
+from nebula.broker.schedules.retry_labels import RetryFields, retry_fields, retry_fields_in
 from nebula.model import Buffer, InvalidBatch, NotLeading, Offset
 from nebula.records.batch import CODEC_MASK, CONTROL, TRANSACTIONAL, Header, crc_ok, read_header, walk
-from nebula.records.columns import RecordColumns, records_at
+from nebula.records.columns import RecordColumns, decompress_batch, records_at
 from nebula.records.control import ends_transaction, read_end
 from nebula.records.record import Record
 from nebula.records.schedules import DueRow, due_times, due_times_in
@@ -23,10 +24,14 @@ READ_BYTES = 256 << 10
 ROWS_AT_ONCE = 250
 ROW_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 1, 4, 10, 2048
 """The work of indexing a record, of decoding one, of reading a batch, and of its size, in the units of `Pace`."""
+LABEL_COST = 4
+"""The work of labelling a retry."""
 LOOKUP_COST = 150
 """The work of finding a batch by its offset, and of locating its records."""
 RECURRING_ROW_COST, RULE_COST = 20, 100
 """The work of indexing a declaration or a progress record, and of evaluating a rule."""
+NEAR_OFFSETS, NEAR_BYTES = 16, 64 << 10
+"""The distance up to which two records are read together, and the size of such a read."""
 LARGE_BATCH = 16
 """The number of records from which a batch is worth reading ahead in."""
 AHEAD_MS, MAX_AHEAD_RECORDS, MAX_AHEAD_BYTES = 3000, 5000, 8 << 20
@@ -41,7 +46,8 @@ class ScheduleReader:
 
     log = Logger()
 
-    def __init__(self, replica: Replica, index: ScheduleIndex, turns: Turns) -> None:
+    def __init__(self, replica: Replica, index: ScheduleIndex, turns: Turns, has_retries: bool = False) -> None:
+        self._has_retries = has_retries
         self._replica, self._index, self._turns = replica, index, turns
         self._term = replica.first_led_term
         self.position: Offset = 0
@@ -115,7 +121,12 @@ class ScheduleReader:
 
     def _index_batch(self, batch: memoryview, header: Header) -> Iterator[int]:
         try:
-            yield from self._add(due_times(batch, header), header.producer_id if header.is_transactional else None)
+            if header.is_transactional:
+                yield from self._add(due_times(batch, header), header.producer_id)
+            else:
+                plain = memoryview(decompress_batch(batch, header))
+                retries = retry_fields(plain) if self._has_retries else None
+                yield from self._add(due_times(plain, read_header(plain)), None, retries)
         except InvalidBatch as bad:  # produce requests are validated, so it was copied from another cluster
             self.log.warn("{name} has a batch that cannot be decoded: {bad}", name=self._replica.name, bad=bad)
 
@@ -124,16 +135,18 @@ class ScheduleReader:
             return
         columns = RecordColumns.of(batches)
         if columns is not None:
-            yield from self._add(due_times_in(columns), None)
+            yield from self._add(due_times_in(columns), None, retry_fields_in(columns) if self._has_retries else None)
         else:
             for at, header in walk(batches):
                 yield from self._index_batch(batches[at : at + header.size], header)
 
-    def _add(self, rows: Iterator[DueRow], producer_id: int | None) -> Iterator[int]:
+    def _add(
+        self, rows: Iterator[DueRow], producer_id: int | None, retries: Iterator[RetryFields | None] | None = None
+    ) -> Iterator[int]:
         while some := list(islice(rows, ROWS_AT_ONCE)):
-            self._index.add(some, producer_id)
+            self._index.add(some, producer_id, retries)
             recurring = sum(not isinstance(row[2], int) for row in some) if self._index.recurrences.states else 0
-            yield ROW_COST * len(some) + RECURRING_ROW_COST * recurring
+            yield (ROW_COST + LABEL_COST * bool(retries)) * len(some) + RECURRING_ROW_COST * recurring
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -154,6 +167,27 @@ class ScheduleReader:
             if max_bytes <= 0:
                 break
         return found
+
+    def in_order(self, entries: Sequence[Entry]) -> Iterator[tuple[Entry, Record | None, int]]:
+        """Each of these entries, whose offsets ascend, with its record and the cost of reading that."""
+        done = 0
+        while done < len(entries):
+            first, *following = map(offset_of, entries[done : done + 2])
+            chunks = self._read(first, NEAR_BYTES if following and following[0] - first <= NEAR_OFFSETS else 1)
+            if not chunks:
+                return
+            cost = LOOKUP_COST
+            for chunk, at, header in ((part, *each) for part in chunks for each in walk(part)):
+                cost += BATCH_COST + header.size // BYTES_PER_UNIT
+                end = bisect_left(entries, header.end_offset, done, key=offset_of)
+                if end > done:
+                    self._verify(chunk, at, header)
+                    wanted = {offset_of(each): each for each in entries[done:end]}
+                    for record in records_at(memoryview(chunk)[at : at + header.size], header, list(wanted)):
+                        yield wanted.pop(record.offset), record, cost
+                        cost = DECODE_COST
+                    yield from ((each, None, LOOKUP_COST) for each in wanted.values())
+                done = end
 
     def _read_batch(self, offset: Offset, taken: Sequence[Offset], now_ms: int) -> Iterator[int]:
         """Keep the record at `offset`, and others of its batch that are taken or will be soon.

@@ -28,6 +28,7 @@ from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header
 from nebula.records.record import Record, build_batch
 from nebula.records.recurrence_rules import InvalidRule, RecurrenceRule
+from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import (
     LEVEL_TOO_LOW,
     MAX_DELIVERY_RECORDS,
@@ -73,7 +74,8 @@ class Scheduler:
         self.name, self.target, self.replica = name, target_of(name), replica
         self._cluster, self._calls, self._clock, self._turns = cluster, calls, clock, turns
         self.index = ScheduleIndex(self._now_ms())
-        self._reader = ScheduleReader(replica, self.index, turns)
+        self._reader = ScheduleReader(replica, self.index, turns, self.target.startswith(RETRY_PREFIX))
+        self.read_in_order = self._reader.in_order
         self._limit = PendingLimit(self.index)
         self._producer = DeliveryProducer(name, calls)
         self.loaded = False
@@ -188,7 +190,7 @@ class Scheduler:
     async def _save_progress(self) -> None:
         """Write the progress of schedules that were declared with a new rule, and delete that of cancelled ones."""
         unsaved = self.index.unsaved(MAX_DELIVERY_RECORDS)
-        if unsaved and self._may_recur and not (self._pause_reason() or self._unreconciled()) and self.alive:
+        if unsaved and self._may_recur and not self.write_refusal() and self.alive:
             rows = [(PROGRESS + key, None, []) if each is None else each.stored(key) for key, each in unsaved.items()]
             batch = build_batch((*row, self._clock.wall_ms()) for row in rows)
             await self.replica.append(batch, read_header(batch))
@@ -196,6 +198,10 @@ class Scheduler:
     @property
     def _may_recur(self) -> bool:
         return self._cluster.finalized(RECURRING_SCHEDULES)
+
+    def write_refusal(self) -> str:
+        """Why the leader must not change schedules; empty if it may."""
+        return self._pause_reason() or self._unreconciled()
 
     def _pause_reason(self) -> str:
         """Why this cluster must not deliver the schedules (rule 3); empty if it may."""
@@ -328,6 +334,11 @@ class Scheduler:
         self.delivered += sum(map(self._is_wanted, due_records))
         self._error = ""
 
+    def in_delivery(self, entries: Iterable[Entry]) -> set[Entry]:
+        """Those of the entries whose delivery has begun, under this leader or an earlier one."""
+        taken = set(self._taken)
+        return {each for each in entries if each in taken or self.index.is_in_transaction(each)}
+
     def _is_wanted(self, due: DueRecord) -> bool:
         """Whether a record is still to be delivered. An occurrence is if its progress record takes effect."""
         if due.progress is None:
@@ -384,7 +395,7 @@ class Scheduler:
         if not self.loaded:
             return unknown_status(self.target, "loading", self._error)
         paused, problem = self._pause_reason(), self._problem()
-        due_ms = next(map(due_of, self._first(1)), None)
+        due_ms = next(map(due_of, self.first_entries(1)), None)
         return {
             "topic": self.target,
             "state": "paused" if paused else "failing" if problem else "running",
@@ -403,15 +414,22 @@ class Scheduler:
         next_ms = self.index.next_due_ms
         return next_ms is None or next_ms > due_ms or bool(self._pause_reason() or self._target_refusal())
 
-    def _first(self, count: int) -> list[Entry]:
+    def first_entries(self, count: int) -> list[Entry]:
         return sorted([*filter(self.index.is_current, self._taken), *self.index.first(count)])[:count]
+
+    async def wait_for_index(self, offset: Offset, seconds: float) -> bool:
+        """Wait until the index has all records before an offset. Return whether it has."""
+        until = self._clock.seconds() + seconds
+        while not (self.loaded and self._reader.position >= offset):
+            if self._clock.seconds() >= until:
+                return False
+            await pause(self._clock, INTERVAL_S)
+        return True
 
     async def current_status(self, count: int) -> ScheduleStatus:
         """The status with the next `count` schedules.
         It waits briefly for the loop to read what is already committed."""
-        committed, until = self.replica.high_watermark, self._clock.seconds() + STATUS_WAIT_S
-        while not (self.loaded and self._reader.position >= committed) and self._clock.seconds() < until:
-            await pause(self._clock, INTERVAL_S)
+        await self.wait_for_index(self.replica.high_watermark, STATUS_WAIT_S)
         status = self.status()
         try:
             status["next"] = await self._listed(count)
@@ -428,7 +446,7 @@ class Scheduler:
 
     async def _listed(self, count: int) -> list[ListedSchedule]:
         """The `count` schedules that are due first."""
-        entries = self._first(count) if self.loaded else []
+        entries = self.first_entries(count) if self.loaded else []
         reader, rows = ScheduleReader(self.replica, ScheduleIndex(0), self._turns), list[ListedSchedule]()
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)

@@ -16,8 +16,9 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.schedules.calls import get_recent_deliveries, get_schedule_status
+from nebula.broker.schedules.calls import count_retry_errors, get_recent_deliveries, get_schedule_status, steer_retries
 from nebula.broker.schedules.scheduler import Scheduler, unknown_status
+from nebula.broker.schedules.steering import RetrySteering
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.schedules.types import RecentDeliveries, ScheduleStatus
 from nebula.broker.services.operations import (
@@ -48,6 +49,7 @@ class Schedules(NodeService, ClusterListener):
         self._replicas, self._authorizer, self._calls, self._turns = replicas, authorizer, calls, turns
         self.schedulers: dict[str, Scheduler] = {}
         """By the name of the schedule topic."""
+        self._steering: dict[str, RetrySteering] = {}
         self._stopped = False
         self._cluster.listen(self)
 
@@ -55,6 +57,8 @@ class Schedules(NodeService, ClusterListener):
         self._delivery.serve_peers(self._calls)
         get_schedule_status.serve(self._calls, self._status_here)
         get_recent_deliveries.serve(self._calls, lambda name, after: self._leading(name).deliveries(after))
+        count_retry_errors.serve(self._calls, lambda name: self.steering(name).counts())
+        steer_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
 
     def topic_changed(self, name: str) -> None:
         if target_of(name) and not self._stopped:
@@ -65,6 +69,7 @@ class Schedules(NodeService, ClusterListener):
         replica, running = self._replicas.by_name.get(TopicPartition(name, 0)), self.schedulers.get(name)
         if running is not None and not running.alive:
             self.schedulers.pop(name).stop()
+            self._steering.pop(name, None)
         is_wanted = not self._stopped and self._cluster.state.topics.schedules_of(target_of(name)) is not None
         if name not in self.schedulers and replica is not None and replica.leads and is_wanted:
             self.schedulers[name] = Scheduler(name, replica, self._cluster, self._delivery, self._clock, self._turns)
@@ -85,6 +90,10 @@ class Schedules(NodeService, ClusterListener):
         if scheduler is None or not scheduler.alive:
             raise NotLeading(f"{name} is not led by {self._cluster.me.node}")
         return scheduler
+
+    def steering(self, name: str) -> RetrySteering:
+        """The waiting retries in a schedule topic. :raises NotLeading: this node does not lead it."""
+        return self._steering.setdefault(name, RetrySteering(self._leading(name), self._clock, self._turns))
 
     async def _status_here(self, name: str, count: int) -> ScheduleStatus:
         scheduler = self._leading(name)

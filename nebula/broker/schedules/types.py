@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Literal, NamedTuple, TypedDict
+
+RetryAction = Literal["count", "run", "discard"]
 
 
 class ListedSchedule(TypedDict):
@@ -53,3 +55,25 @@ class Delivery(TypedDict):
     """The first offset in the schedule topic, and the one after the last."""
     records: list[list[int]]
     """For each partition of the target: its number, the first offset, and the one after the last."""
+
+
+class RetryCount(NamedTuple):
+    """The waiting retries of one topic that have similar errors."""
+
+    topic: str
+    """Empty for the schedules of unknown kinds."""
+    pattern: str
+    """The error without its numbers, or only its type."""
+    retries: int
+    error: str
+    """The error that was stored last."""
+
+
+class SteeringStep(NamedTuple):
+    """The result of one step of an action on waiting retries."""
+
+    retries: int
+    start: int
+    """The offset in the schedule topic at which the next step starts."""
+    end: int
+    """The action is finished when `start` has reached this offset."""

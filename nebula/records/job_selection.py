@@ -1,0 +1,112 @@
+"""The IDs of jobs, the patterns of their errors, and the selection of jobs by either."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from nebula.model import Offset
+
+MAX_ERROR_LENGTH = 200
+MAX_SELECTED_JOBS = 100
+"""The job IDs in one selection. A request, and the metadata of a resend's commit, must hold them."""
+EXACT = "="
+"""The prefix of an error filter that must match the whole error."""
+_NUMBER = re.compile(r"\b(?:\dx)?[0-9a-f]*\d[0-9a-f]*(?:-[0-9a-f]{4,})*\b|\d+")
+"""A decimal or hexadecimal number, or a UUID."""
+_DIGIT = re.compile(r"\d")
+_JOB_ID = re.compile(r"([A-Za-z0-9._-]{1,249})-([0-9]{1,9})@([0-9]{1,18})")
+
+
+class JobId(NamedTuple):
+    """The position of a job's original record. It stays the same in retries and in dead letters."""
+
+    topic: str
+    partition: int
+    offset: Offset
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.partition}@{self.offset}"
+
+    @classmethod
+    def parse(cls, text: object) -> JobId:
+        """:raises ValueError: the text is no job ID."""
+        if not isinstance(text, str) or (found := _JOB_ID.fullmatch(text)) is None:
+            raise ValueError(f"{text!r:.100} is no job ID. Write TOPIC-PARTITION@OFFSET, such as mails-0@17")
+        return cls(found[1], int(found[2]), int(found[3]))
+
+
+def first_line(error: str) -> str:
+    """The part of an error by which jobs are counted and selected."""
+    return error[:MAX_ERROR_LENGTH].partition("\n")[0]
+
+
+def error_pattern(error: str) -> str:
+    """The first line of an error, with `#` for each number."""
+    return _NUMBER.sub("#", first_line(error))
+
+
+def has_digits(text: str) -> bool:
+    return _DIGIT.search(text) is not None
+
+
+def matches_error(wanted: str, error: str) -> bool:
+    """Whether an error contains a filter's text. In a filter without digits, `#` stands for any number."""
+    text = first_line(error) if has_digits(wanted) else error_pattern(error)
+    return text == wanted[1:] if wanted.startswith(EXACT) else wanted in text
+
+
+def error_filter(pattern: str, example: str) -> str:
+    """The filter for errors that were counted together. With too many patterns, one is only a type, or empty."""
+    return EXACT + pattern if pattern and pattern == error_pattern(example) else pattern
+
+
+class JobRange(NamedTuple):
+    """The jobs of a partition from the offset `first` to before `end`."""
+
+    topic: str
+    partition: int
+    first: Offset
+    end: Offset
+
+
+class JobSelection(NamedTuple):
+    """Some jobs of a group. The default is all of them."""
+
+    ranges: Sequence[JobRange] | None = None
+    error: str | None = None
+    """A filter for `matches_error`."""
+
+    @classmethod
+    def parse(cls, jobs: Iterable[object] | None, error: object) -> JobSelection:
+        """Validate a user's selection. :raises ValueError: it is malformed, or empty."""
+        if error is not None:
+            if jobs is not None:
+                raise ValueError("jobs are selected either by their IDs or by an error, not by both")
+            if not isinstance(error, str) or not error or (text := error.removeprefix(EXACT)) != first_line(text):
+                raise ValueError(f"an error filter is one line of 1 to {MAX_ERROR_LENGTH} characters")
+            return cls(error=error.encode(errors="backslashreplace").decode())
+        if jobs is None:
+            return cls()
+        if not 0 < len(ids := sorted(set(map(JobId.parse, jobs)))) <= MAX_SELECTED_JOBS:
+            raise ValueError(f"a selection has 1 to {MAX_SELECTED_JOBS} job IDs, not {len(ids):,}")
+        return cls([JobRange(*each, each.offset + 1) for each in ids])
+
+    @property
+    def ids(self) -> list[JobId] | None:
+        """The jobs, if each is named by itself."""
+        if self.ranges is None or any(each.end != each.first + 1 for each in self.ranges):
+            return None
+        return [JobId(*each[:3]) for each in self.ranges]
+
+    def has(self, job: JobId, error: str) -> bool:
+        if self.error is not None and not matches_error(self.error, error):
+            return False
+        return self.ranges is None or any(
+            partition == job.partition and first <= job.offset < end and topic == job.topic
+            for topic, partition, first, end in self.ranges
+        )
+
+
+ALL_JOBS = JobSelection()
