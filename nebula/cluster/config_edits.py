@@ -25,6 +25,7 @@ from nebula.cluster.configs import (
 )
 from nebula.cluster.group_configs import SHARE_DEFAULTS
 from nebula.levels import FIRST, SECOND, THIRD, TIER_GRACE, Level
+from nebula.wire.queue_restrictions import NOW, PAUSED, PAUSED_UNTIL
 
 Edit = tuple[str, str, str | None]
 """A config's name, an operation of `OPERATIONS`, and the value; None for a deletion."""
@@ -118,11 +119,23 @@ def apply_edits(
         definition = find_definition(name, known)
         if operation == "set" and value is not None:
             after[name] = definition.plain(value)
+        elif operation == "append" and name == PAUSED_UNTIL and value is not None:
+            after[name] = max(definition.plain(value), after.get(name, definition.default), key=int)
         elif operation in ("append", "subtract") and value is not None:
             after[name] = _listed(definition, after.get(name, definition.default), operation, value)
         else:
             raise BadConfig(f"Null value not supported for {name}, or unknown operation {operation}")
     return after
+
+
+def pause_end_edits(before: Mapping[str, str], after: Mapping[str, str], now_ms: int) -> tuple[Edit, ...]:
+    """The further edits that record when a change of a group's configs has ended its pause.
+    Workers need that time, because a job's wait until then does not count against `retry_for`."""
+    is_resumed = before.get(PAUSED) == "true" != after.get(PAUSED)
+    is_shortened = int(after.get(PAUSED_UNTIL, 0)) < now_ms < int(before.get(PAUSED_UNTIL, 0))
+    if is_resumed or is_shortened or after.get(PAUSED_UNTIL) == NOW:
+        return ((PAUSED_UNTIL, "append", str(now_ms)),)
+    return ()
 
 
 def _listed(definition: Definition, current: str, operation: str, value: str) -> str:

@@ -45,7 +45,7 @@ ONE_GROUP = """
 ## Group configs
 
 A config's prefix says which type of group it applies to: `consumer.` to groups with `group.protocol=consumer`, `streams.` to Kafka Streams
-groups, and `share.` to share groups. You can set them before the group exists, with `nebula group alter GROUP -c NAME=VALUE` or
+groups, and the others to share groups. You can set them before the group exists, with `nebula group alter GROUP -c NAME=VALUE` or
 `kafka-configs`. The default session timeout and heartbeat interval of consumer groups are [node settings](settings.md).
 
 """  # noqa: E501

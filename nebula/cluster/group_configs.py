@@ -1,11 +1,11 @@
-"""Per-group configs, and the cluster's defaults and bounds for share groups. The names are Kafka's."""
+"""Per-group configs, and the cluster's defaults and bounds for share groups. Most names are Kafka's."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from nebula.cluster.configs import BadConfig, Definition
+from nebula.cluster.configs import INT32_MAX, BadConfig, Definition
 from nebula.cluster.shares.settings import (
     BY_DURATION,
     EARLIEST,
@@ -16,8 +16,10 @@ from nebula.cluster.shares.settings import (
     duration_ms,
 )
 from nebula.cluster.topics import validate_name
-from nebula.levels import CONSUMER_PROTOCOL, FOURTH, SHARE_GROUPS
+from nebula.levels import CONSUMER_PROTOCOL, FOURTH, QUEUE_LIMITS, SHARE_GROUPS
 from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED
+from nebula.records.schedules import DUE_MS
+from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL, QueueRestrictions
 
 GROUP_SESSION = Definition(
     name="consumer.session.timeout.ms",
@@ -185,13 +187,34 @@ LETTERS_COPY = Definition(
     since=SHARE_GROUPS,
     doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position.",
 )
+RESTRICTIONS = (
+    Definition(
+        name=PAUSED, type="boolean", default="false", choices=("true", "false"), since=QUEUE_LIMITS,
+        doc="Whether the share group is paused until it is resumed. Its members then get no records.",
+    ),
+    Definition(
+        name=PAUSED_UNTIL, type="long", default="0", high=DUE_MS.stop - 1, since=QUEUE_LIMITS,
+        doc="The end of the share group's latest pause, in milliseconds since 1970. The group is paused before that "
+        "time. Setting 0 stores the present time, and the operation APPEND keeps the later of two times.",
+    ),
+    Definition(
+        name=MAX_RATE, type="double", default="-1", low=-1, high=1_000_000, since=QUEUE_LIMITS,
+        doc="Maximum number of records per second that all members of the share group get together, including "
+        "retries. It may be a fraction, but not 0. -1 means no limit.",
+    ),
+    Definition(
+        name=MAX_RUNNING, type="int", default="-1", low=-1, high=INT32_MAX, since=QUEUE_LIMITS,
+        doc="Maximum number of records that all members of the share group have acquired and not yet acknowledged. "
+        "It cannot be 0. -1 means no limit.",
+    ),
+)  # fmt: skip
 BOUNDED = (SESSION, HEARTBEAT, LOCK, DELIVERIES, RECORDS_OUT)
 INHERITED = (*BOUNDED, INTERVAL, RESET, ISOLATION, RENEWS)
 """The configs of share groups for which the cluster may have a default."""
 GROUPS: dict[str, Definition] = {
     each.name: each
     for each in (GROUP_SESSION, GROUP_HEARTBEAT, GROUP_INTERVAL, *STREAMS_GROUPS, *INHERITED, LETTERS_TO, LETTERS_COPY)
-}
+} | {each.name: each for each in RESTRICTIONS}
 """The configs that can be set for one group, whether it exists yet or not.
 Those about members default to the node's settings."""
 KINDS = ("consumer", "share", "streams")
@@ -249,6 +272,7 @@ def validate_group(
     :raises BadConfig: one is out of bounds, or members would be given up between two heartbeats.
     """
     changed = set(changed)
+    _validate_restrictions(own)
     for each in BOUNDED:
         low, high = _bounds(each, cluster)
         if each.name in changed and not low <= int(own.get(each.name, low)) <= high:
@@ -260,6 +284,16 @@ def validate_group(
         if session <= beat and not changed.isdisjoint(pair):
             text = f"{pair[0]} ({session}) must be greater than {pair[1]} ({beat})"
             raise BadConfig(f"{text}, or sessions would expire between heartbeats. Set both configs at once")
+
+
+def _validate_restrictions(own: Mapping[str, str]) -> None:
+    for name in (MAX_RATE, MAX_RUNNING):
+        if -1 < float(own.get(name, -1)) <= 0:
+            text = f"{name} is {own[name]}; it must be above 0, or -1 for no limit"
+            raise BadConfig(f"{text}. To start no jobs, run `nebula group pause`")
+    if 0 < int(own.get(PAUSED_UNTIL, 0)) < DUE_MS.start:
+        text = f"{PAUSED_UNTIL} is {own[PAUSED_UNTIL]}; it must be a time in milliseconds since 1970"
+        raise BadConfig(f"{text}. For a duration, run `nebula group pause GROUP --for 10m`")
 
 
 def validate_defaults(cluster: Mapping[str, str]) -> None:
@@ -274,8 +308,9 @@ def validate_defaults(cluster: Mapping[str, str]) -> None:
     validate_group(defaults, (each.name for each in BOUNDED), cluster, {})
 
 
-def share_settings(configs: Mapping[str, str]) -> ShareSettings:
-    """A group's settings, by the configs that are in effect for it."""
+def share_settings(configs: Mapping[str, str], now_ms: int = 0) -> ShareSettings:
+    """A group's settings, by the configs that are in effect for it. Only its pause depends on `now_ms`."""
+    restrictions = QueueRestrictions.of(configs, now_ms)
 
     def text(definition: Definition) -> str:
         return configs.get(definition.name, definition.default)
@@ -291,4 +326,7 @@ def share_settings(configs: Mapping[str, str]) -> ShareSettings:
         dead_letter_copies_record=text(LETTERS_COPY) == "true",
         extra_worker_locks=0 if RECORDS_OUT.name in configs else MAX_WORKER_LOCKS,
         long_lock_s=LONG_LOCK_S if LOCK.name not in configs and text(RENEWS) == "true" else 0.0,
+        restrictions=restrictions,
+        is_restricted=restrictions.paused or restrictions.is_limited,
+        pause_end_ms=int(configs.get(PAUSED_UNTIL, 0)),
     )

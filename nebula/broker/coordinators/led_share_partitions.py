@@ -111,7 +111,9 @@ class LedSharePartitions:
         state, cached = self._cluster.state, self._settings.get(group)
         own = state.group_configs.get(group)
         if cached is None or cached.own is not own or cached.cluster is not state.cluster_configs:
-            cached = CachedSettings(own, state.cluster_configs, share_settings(self._configs(group)))
+            cached = CachedSettings(
+                own, state.cluster_configs, share_settings(self._configs(group), self._clock.wall_ms())
+            )
             if group in self._queues:
                 self._settings[group] = cached
         return cached.settings

@@ -230,7 +230,7 @@ class ServiceHost:
                 cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns
             ),
             TopicApi(cluster, authorizer, quotas, topics, self.settings),
-            ConfigApi(cluster, authorizer, groups, listeners, self.settings, self.operations),
+            ConfigApi(cluster, authorizer, groups, listeners, self.settings, self.operations, self.wall_ms),
             ClusterApi(
                 cluster,
                 partitions,

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
+from nebula.wire.queue_restrictions import QueueRestrictions
+
 MAX_WORKER_LOCKS = 20_000
 """The records that workers may hold beyond the default limit of locks. Each can add two spans to the stored state."""
 LATEST, EARLIEST, BY_DURATION = "latest", "earliest", "by_duration:"
@@ -47,6 +49,11 @@ class ShareSettings(NamedTuple):
     """The records that workers may hold beyond `max_record_locks`; none if that is configured."""
     long_lock_s: float = 0.0
     """The lock duration for members whose jobs can block them; 0 if it is `lock_s` too."""
+    restrictions: QueueRestrictions = QueueRestrictions()
+    is_restricted: bool = False
+    """Whether the group is paused or limited. Other groups pay only for reading this field."""
+    pause_end_ms: int = 0
+    """nebula.paused.until: the end of the latest pause, also if it is over; 0 if there was none."""
 
     def for_member(self, may_block: bool) -> ShareSettings:
         """The settings with the lock duration of one member."""

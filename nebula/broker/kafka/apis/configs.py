@@ -39,6 +39,7 @@ from nebula.cluster.config_edits import (
     Edit,
     apply_edits,
     in_force,
+    pause_end_edits,
     topic_defaults,
     validate_topic,
 )
@@ -164,6 +165,7 @@ class ConfigApi:
     listeners: Addresses
     settings: NodeSettings
     operations: AdminOperations
+    wall_ms: Callable[[], int]
 
     DESCRIBED = Rows(
         "resources",
@@ -403,6 +405,8 @@ class ConfigApi:
                 LETTERS_TO.name
             ):  # the group's members decide what is written there
                 self.authorizer.require(caller, Operation.WRITE, Resource.TOPIC, after[LETTERS_TO.name])
+            edits = (*edit.edits, *pause_end_edits(current, after, self.wall_ms()))
+            return [EditConfigs(kind, edit.name, edits, replace=edit.replace)]
         return [edit]
 
     async def _carry_out(self, resource: ConfigResource, caller: Caller) -> None:
