@@ -4,12 +4,13 @@ A backup consists of two kinds of files:
 
 - *Chunks* hold a partition's batches as they are stored, each with its offset. A chunk's name gives its partition and
   offsets: `topics/<topic id>/<partition>/<first>-<end>.batches`. A later backup writes only new chunks.
-- Each backup has a *catalog* (`catalogs/<moment>.json`),
+- Each backup has a *catalog* (`catalogs/<time>.json`),
   which records the offsets that each partition held at that time, and all groups, configs, users, ACLs and quotas.
 
 An interrupted backup can be rerun: complete chunks are kept, and the catalog is written last.
 Committed offsets are read before the partitions' end offsets, and none is restored beyond those.
 
+- `procedures`: the steps of a backup and of a restore, in their order.
 - `catalog`: the catalog and its form as JSON.
 - `chunk_files`: the names of chunks, and how a truncated one and a changed offset are recognized.
 - `places`: where a backup is kept: a directory, a bucket, or one tar file.
@@ -19,7 +20,7 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `transaction_cut`: end offsets that include the transactions that were committed before the backup.
 - `schedule_cut`: end offsets that divide no delivery of scheduled records.
   `schedule_reconciliation`: corrects a copy that does.
-- `making`, `restoring`: create a backup, and restore one. `restore_notes`: how the result differs from the original.
+- `making`, `restoring`: the steps themselves. `restore_notes`: how the result differs from the original.
 - `continuation`: checks that the cluster still has the history that a backup continues.
 - `closed_topics`: compares the topics that an earlier restore has left closed with a newer backup.
 - `cluster_defaults`: keeps the defaults of either cluster from deleting records.

@@ -15,7 +15,8 @@ from nebula.cluster.topics import INTERNAL
 from nebula.errors.client import NoSuchTopic, NotAuthorised
 from nebula.errors.words import format_duration
 
-POLICY, LIMITS = "cleanup.policy", ("retention.ms", "retention.bytes")
+POLICY = "cleanup.policy"
+RETENTION_LIMITS = ("retention.ms", "retention.bytes")
 
 
 def _policies(configs: Mapping[str, str]) -> set[str]:
@@ -25,9 +26,9 @@ def _policies(configs: Mapping[str, str]) -> set[str]:
 def _deleting_configs(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
     """The names of the topic configs whose values `after` can delete records that the values `before` keep."""
     names = [POLICY] if _policies(after) - _policies(before) else []
-    for name in LIMITS:
-        old, new = (int(effective_config(each, name)) for each in (before, after))
-        if new >= 0 and not 0 <= old <= new:
+    for name in RETENTION_LIMITS:
+        old, new = int(effective_config(before, name)), int(effective_config(after, name))
+        if new >= 0 and (old < 0 or new < old):  # a negative value is no limit
             names.append(name)
     return names
 
@@ -35,33 +36,36 @@ def _deleting_configs(before: Mapping[str, str], after: Mapping[str, str]) -> li
 def values_to_keep(
     cluster: ClusterAccess, catalog: Catalog, restored: Collection[str], is_whole: bool, notes: list[str]
 ) -> dict[str, str]:
-    """The values that restored topics have inherited, and get as their own: the backup's defaults if they are not
-    restored, and built-in values if the cluster's default would delete more. Other differences get a note.
+    """Return the configs to set on restored topics in place of the values that they inherited at the source.
+
+    A value is set if the target's default would delete more records, or if the source's default is not restored.
+    Other differences get a note.
 
     :param is_whole: the backup's defaults are restored.
     :raises BackupFailed: they could delete records of topics that are not `restored`.
     """
     try:
-        here = topic_defaults(cluster.defaults())
+        target = topic_defaults(cluster.defaults())
     except NotAuthorised:  # this user cannot set them either
         if not is_whole:
             raise
         notes.append("not verified: the defaults of this cluster, which this user may not describe")
         return {}
-    then = topic_defaults(catalog.defaults)
-    after = here | then
+    source = topic_defaults(catalog.defaults)
+    merged = target | source
     if is_whole:
-        _check_other_topics(cluster, restored, here, after)
-    kept = {name: effective_config(then, name) for name in _deleting_configs(then, after)}
-    if kept:
+        _check_other_topics(cluster, restored, target, merged)
+    overrides = {name: effective_config(source, name) for name in _deleting_configs(source, merged)}
+    if overrides:
         notes.append(
             "this cluster's defaults could delete restored records, so topics without a value of their own get "
-            + ", ".join(f"{name}={value}" for name, value in kept.items())
+            + ", ".join(f"{name}={value}" for name, value in overrides.items())
         )
-    if others := [n for n in INHERITED if n not in kept and effective_config(then, n) != effective_config(after, n)]:
-        values = ", ".join(f"{name}={after[name]}" for name in others)
+    changed = [name for name in INHERITED if effective_config(source, name) != effective_config(merged, name)]
+    if others := [name for name in changed if name not in overrides]:
+        values = ", ".join(f"{name}={merged[name]}" for name in others)
         notes.append(f"restored topics inherit defaults of this cluster that their source did not have: {values}")
-    return kept if is_whole else kept | inherited_differences(then, here)
+    return overrides if is_whole else overrides | inherited_differences(source, target)
 
 
 def defaults_to_set(cluster: ClusterAccess, catalog: Catalog, notes: list[str]) -> dict[str, str]:
@@ -71,14 +75,14 @@ def defaults_to_set(cluster: ClusterAccess, catalog: Catalog, notes: list[str]) 
     if GRACE_PERIOD.name not in defaults or cluster.level() < GRACE_PERIOD.since:
         return defaults
     with suppress(NotAuthorised):  # this user cannot set them either
-        here = cluster.defaults()
-        now_ms, then_ms = (int(in_force(GRACE_PERIOD, each)) for each in (here, defaults))
-        if then_ms < now_ms and cluster.has_tier():
+        target_ms = int(in_force(GRACE_PERIOD, cluster.defaults()))
+        source_ms = int(in_force(GRACE_PERIOD, defaults))
+        if source_ms < target_ms and cluster.has_tier():
             del defaults[GRACE_PERIOD.name]
             notes.append(
-                f"this cluster keeps its grace period of {format_duration(now_ms / 1000)}. The source's is shorter, "
+                f"this cluster keeps its grace period of {format_duration(target_ms / 1000)}. The source's is shorter, "
                 "and would delete objects earlier. To see which, run `nebula tier purge`; to set it, "
-                f"`nebula tier grace {then_ms}ms`"
+                f"`nebula tier grace {source_ms}ms`"
             )
     return defaults
 
@@ -91,23 +95,26 @@ def _check_other_topics(
     :raises BackupFailed: it could delete records of topics that are not `restored`.
     """
 
-    def affected(topic: str) -> list[str]:
+    def deleting_defaults(topic: str) -> list[str]:
         try:
             own = cluster.own_configs(topic)
         except NoSuchTopic:
             return []
-        names = _deleting_configs({**before, **own}, changed := {**after, **own})
+        changed = {**after, **own}
+        names = _deleting_configs({**before, **own}, changed)
         return [name for name in names if name == POLICY or "delete" in _policies(changed)]
 
     if not _deleting_configs(before, after):
         return
     others = sorted(set(cluster.client.topics(internal=True)).difference(restored, INTERNAL))
-    if found := {topic: names for topic, names in zip(others, side_by_side(affected, others), strict=True) if names}:
-        names = sorted(set().union(*found.values()))
+    results = zip(others, side_by_side(deleting_defaults, others), strict=True)
+    at_risk = {topic: names for topic, names in results if names}
+    if at_risk:
+        names = sorted(set().union(*at_risk.values()))
         defaults = ", ".join(f"{name}={effective_config(after, name)}" for name in names)
         options = " ".join(f"-c {name}={effective_config(before, name)}" for name in names)
         raise BackupFailed(
             f"this would set the cluster's defaults to {defaults}, which could delete records of "
-            f"{join_faults(list(found), ', ')}. Select single topics with -t, or first give those topics their own "
+            f"{join_faults(list(at_risk), ', ')}. Select single topics with -t, or first give those topics their own "
             f"values where they have none: `nebula topic alter TOPIC {options}`"
         )

@@ -77,13 +77,13 @@ MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
 written and compacted."""
 TIERED = "remote.storage.enable"
 CATALOG_NAME = re.compile(r"catalogs/(\d.*)\.json")
-MOMENT = "%Y-%m-%dT%H-%M-%SZ"
+TIME_FORMAT = "%Y-%m-%dT%H-%M-%SZ"
 LISTED = re.compile(r"\d{4}-\d\d(-\d\dT\d\d(-\d\d(-\d\dZ?)?|:\d\d:\d\dZ))?")
-"""A moment as `nebula backup list` writes it, or its beginning. It is in UTC."""
+"""A restore point as `nebula backup list` writes it, or its beginning. It is in UTC."""
 
 
 def made_at(store: Place) -> list[str]:
-    """The moments of a place's catalogs, oldest first."""
+    """The restore points of a place, oldest first."""
     return [parts[1] for name in store.names() if (parts := CATALOG_NAME.fullmatch(name))]
 
 
@@ -98,7 +98,7 @@ def catalogs(store: Place) -> list[Catalog]:
 
 
 def readable_catalogs(store: Place, every: Iterable[str], unreadable: list[str]) -> Iterator[Catalog]:
-    """The catalogs of these moments that can be read. `unreadable` gets a sentence about each other one."""
+    """The catalogs of these restore points that can be read. `unreadable` gets a sentence about each other one."""
     for made in every:
         try:
             yield catalog_of(store, made)
@@ -107,7 +107,7 @@ def readable_catalogs(store: Place, every: Iterable[str], unreadable: list[str])
 
 
 def list_restore_points(store: Place) -> list[str]:
-    """The moments of a place that should have some. :raises BackupFailed: it has none."""
+    """The restore points of a place that should have some. :raises BackupFailed: it has none."""
     every = made_at(store)
     if not every and isinstance(store, BackupBucket) and clusters_in(store):
         raise BackupFailed(
@@ -122,13 +122,15 @@ def list_restore_points(store: Place) -> list[str]:
     return every
 
 
-def _next_moment(names: Iterable[str], now: datetime) -> str:
-    """The moment of a new catalog beside these files. It is the newest one even if a clock is or was wrong."""
-    made = now.strftime(MOMENT)
+def _next_restore_point(names: Iterable[str], now: datetime) -> str:
+    """The name of a new catalog beside these files. It is the newest one even if a clock is or was wrong."""
+    made = now.strftime(TIME_FORMAT)
     for other in sorted((parts[1] for name in names if (parts := CATALOG_NAME.fullmatch(name))), reverse=True):
         if other > made:
             with suppress(ValueError):
-                return (datetime.strptime(other, MOMENT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(MOMENT)
+                return (datetime.strptime(other, TIME_FORMAT).replace(tzinfo=UTC) + timedelta(seconds=1)).strftime(
+                    TIME_FORMAT
+                )
     return made
 
 
@@ -152,7 +154,7 @@ class BackupWriter:
         self._selection: Collection[str] | None = None
         self._retry_topics: list[str] = []
         names = store.names()
-        self._made, self._now_ms = _next_moment(names, now), int(now.timestamp() * 1000)
+        self._made, self._now_ms = _next_restore_point(names, now), int(now.timestamp() * 1000)
         self._chunks = chunks(names)
         self._copies = {folder[:ID_DIGITS]: folder for folder, _number in sorted(self._chunks)}
         """The folder of each topic's newest chunks, by topic ID."""
@@ -172,7 +174,7 @@ class BackupWriter:
         self._doubts: dict[str, list[str]] = {}
         """The warnings that the catalog keeps, by topic."""
         self.notes: list[str] = []
-        if self._made != now.strftime(MOMENT):
+        if self._made != now.strftime(TIME_FORMAT):
             self.notes.append(
                 f"the previous restore point is dated in the future, so this one is dated {self._made}. Check the clock"
             )
@@ -733,8 +735,8 @@ class BackupWriter:
         check_same_cluster("backup", self.catalog.cluster, self._client.cluster_id())
 
 
-def thin_out(store: Place, most: int) -> int:
-    """Forget all but the newest catalogs of each selection of topics, and the chunks that only those needed.
+def prune(store: Place, keep: int) -> int:
+    """Delete all but the newest catalogs of each selection of topics, and the chunks that only those needed.
 
     Returns how many files were removed.
     """
@@ -746,7 +748,7 @@ def thin_out(store: Place, most: int) -> int:
         topics = catalog.topics if catalog is not None else {}
         selection = frozenset(target_of(name) or name for name, topic in topics.items() if topic.is_selected)
         counts[selection] += 1
-        if counts[selection] > most:
+        if counts[selection] > keep:
             old.insert(0, f"catalogs/{made}.json")
             continue
         if catalog is None:
@@ -765,15 +767,15 @@ def thin_out(store: Place, most: int) -> int:
     return store.remove(old if is_unknown else [*old, *unneeded])  # it is unknown which chunks a corrupt catalog needs
 
 
-def choose_catalog(store: Place, moment: str | None) -> Catalog:
-    """The newest catalog, or the newest that is not younger than a moment.
+def choose_catalog(store: Place, at: str | None) -> Catalog:
+    """The newest catalog, or the newest that is not younger than the time `at`.
 
-    :raises BackupFailed: there is none, it is corrupt, or `moment` is no moment.
+    :raises BackupFailed: there is none, it is corrupt, or `at` is not a time.
     """
     every = list_restore_points(store)
-    count = len(every) if moment is None else bisect_right(every, _as_listed(moment.strip(), every) + "~")
+    count = len(every) if at is None else bisect_right(every, _as_listed(at.strip(), every) + "~")
     if not count:
-        raise BackupFailed(f"there is no backup from {moment} or earlier; the first is from {every[0]}")
+        raise BackupFailed(f"there is no backup from {at} or earlier; the first is from {every[0]}")
     unreadable: list[str] = []
     for catalog in readable_catalogs(store, [every[count - 1]], unreadable):
         return catalog
@@ -781,18 +783,18 @@ def choose_catalog(store: Place, moment: str | None) -> Catalog:
     raise BackupFailed(unreadable[0] + earlier)
 
 
-def _as_listed(moment: str, every: list[str]) -> str:
-    """A moment in the form of catalogs' names. A day means its end; without a zone it is local time, as everywhere."""
-    if LISTED.fullmatch(moment):
-        return moment.replace(":", "-")
-    text = f"{moment}T23:59:59" if re.fullmatch(r"\d{4}-\d\d-\d\d", moment) else moment
+def _as_listed(at: str, every: list[str]) -> str:
+    """A time in the form of catalogs' names. A day means its end; without a zone it is local time, as everywhere."""
+    if LISTED.fullmatch(at):
+        return at.replace(":", "-")
+    text = f"{at}T23:59:59" if re.fullmatch(r"\d{4}-\d\d-\d\d", at) else at
     with suppress(InvalidArgument, OverflowError, ValueError):
         start = start_of("--at", text, int(datetime.now(UTC).timestamp() * 1000))
         if isinstance(start, str):
             named = {"earliest": every[0], "latest": every[-1]}
-            return named.get(start) or datetime.fromtimestamp(int(start[1:]) // 1000, UTC).strftime(MOMENT)
+            return named.get(start) or datetime.fromtimestamp(int(start[1:]) // 1000, UTC).strftime(TIME_FORMAT)
     raise BackupFailed(
-        f"--at {moment!r} is not a valid time. "
+        f"--at {at!r} is not a valid time. "
         f"Write it as shown by `nebula backup list` ({every[-1]}), as 2026-11-25 or "
         "2026-11-25T10:00:00, or as an age such as 2d"
     )

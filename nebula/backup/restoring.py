@@ -95,9 +95,15 @@ class TopicToRestore(NamedTuple):
     into: str
     """The topic's name in the cluster."""
 
+    @classmethod
+    def parse(cls, text: str) -> TopicToRestore:
+        """Parse NAME or NAME=NEW_NAME."""
+        name, _, into = text.partition("=")
+        return cls(name, into or name)
+
 
 class Restorer:
-    """Restores one backup. `notes` collects warnings for the user."""
+    """The steps of a restore, which `Restore.run` calls in their order. `notes` collects warnings for the user."""
 
     def __init__(
         self,
@@ -162,128 +168,128 @@ class Restorer:
             self._client.topics()
         check_same_cluster("restore", self._cluster_id, self._client.cluster_id())
 
-    def use_uploaded_schemas(self, chunk: ChunkName, wishes: list[TopicToRestore]) -> list[TopicToRestore]:
-        """Take `_schemas` from the tier. Return the wishes without it if no backup has it, and the cluster has its own
+    def use_uploaded_schemas(self, chunk: ChunkName, topics: list[TopicToRestore]) -> list[TopicToRestore]:
+        """Take `_schemas` from the tier. Return the topics without it if no backup has it, and the cluster has its own
         registry."""
         self._copied[chunk.topic, 0] = [chunk]
-        is_optional = not self._catalog.topics[SCHEMAS_TOPIC].sealed_from and len(wishes) > 1
+        is_optional = not self._catalog.topics[SCHEMAS_TOPIC].sealed_from and len(topics) > 1
         if is_optional and SCHEMAS_TOPIC in self._client.topics() and not self._closed.is_closed(SCHEMAS_TOPIC):
             self.notes.append(
                 "the schemas in the tier are not restored, because this cluster has a registry, whose IDs may differ"
             )
-            return [wish for wish in wishes if wish.into != SCHEMAS_TOPIC]
-        return wishes
+            return [topic for topic in topics if topic.into != SCHEMAS_TOPIC]
+        return topics
 
-    def compare_defaults(self, wishes: list[TopicToRestore], is_whole: bool) -> None:
+    def compare_defaults(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """Choose the inherited values that the topics get as their own. See `values_to_keep`, which may refuse."""
-        self._inherited = values_to_keep(self._cluster, self._catalog, [w.into for w in wishes], is_whole, self.notes)
+        self._inherited = values_to_keep(self._cluster, self._catalog, [t.into for t in topics], is_whole, self.notes)
 
-    def _will_be_compacted(self, wish: TopicToRestore) -> bool:
-        topic = self._catalog.topics[wish.name]
-        policy = self._configs.get(POLICY, self._effective(topic, POLICY))
-        return "compact" in policy or _needs_compaction(wish.into, topic)
+    def _will_be_compacted(self, topic: TopicToRestore) -> bool:
+        saved = self._catalog.topics[topic.name]
+        policy = self._configs.get(POLICY, self._effective(saved, POLICY))
+        return "compact" in policy or _needs_compaction(topic.into, saved)
 
-    def _given(self, wish: TopicToRestore) -> dict[str, str]:
+    def _given(self, topic: TopicToRestore) -> dict[str, str]:
         """The configs on the command line that apply to a topic. A tiered topic would refuse compaction when it is
         opened, and retention would then delete the last values of its keys."""
         given = dict(self._configs)
-        if given.get(POLICY) != "compact" and _needs_compaction(wish.into, self._catalog.topics[wish.name]):
+        if given.get(POLICY) != "compact" and _needs_compaction(topic.into, self._catalog.topics[topic.name]):
             given.pop(POLICY, None)
-        if given.get(TIERED, "").lower() == "true" and self._will_be_compacted(wish):
+        if given.get(TIERED, "").lower() == "true" and self._will_be_compacted(topic):
             del given[TIERED]
         return given
 
-    def _own(self, wish: TopicToRestore) -> dict[str, str]:
-        own = {**self._inherited, **self._catalog.topics[wish.name].configs, **self._given(wish)}
+    def _own(self, topic: TopicToRestore) -> dict[str, str]:
+        own = {**self._inherited, **self._catalog.topics[topic.name].configs, **self._given(topic)}
         own.pop(UNRECONCILED, None)
-        if ORDINARY in own and (not target_of(wish.into) or self._cluster.level() < SCHEDULES):
+        if ORDINARY in own and (not target_of(topic.into) or self._cluster.level() < SCHEDULES):
             del own[ORDINARY]
-        return own | ({UNRECONCILED: self._unreconciled[wish]} if wish in self._unreconciled else {})
+        return own | ({UNRECONCILED: self._unreconciled[topic]} if topic in self._unreconciled else {})
 
-    def _hold_schedules(self, wishes: list[TopicToRestore]) -> None:
+    def _hold_schedules(self, topics: list[TopicToRestore]) -> None:
         """Choose the schedule topics that deliver nothing until `reconcile_schedules`."""
-        for wish in wishes:
-            name = self._catalog.topics[wish.name].schedule_target(wish.name)
-            if name and TopicToRestore(name, target_of(wish.into)) in wishes:
-                schedules, target = self._catalog.topics[wish.name], self._catalog.topics[name]
+        for topic in topics:
+            name = self._catalog.topics[topic.name].schedule_target(topic.name)
+            if name and TopicToRestore(name, target_of(topic.into)) in topics:
+                schedules, target = self._catalog.topics[topic.name], self._catalog.topics[name]
                 ends = [end for _first, end in target.partitions]
                 copy = TargetCopy(name, target.id[:ID_DIGITS], schedules.id[:ID_DIGITS], ends)
                 earlier = schedules.configs.get(UNRECONCILED, WAS_MIRRORED)
-                self._unreconciled[wish] = copy.encode() if earlier == WAS_MIRRORED else earlier
+                self._unreconciled[topic] = copy.encode() if earlier == WAS_MIRRORED else earlier
 
-    def with_retries(self, wishes: list[TopicToRestore]) -> list[TopicToRestore]:
+    def with_retries(self, topics: list[TopicToRestore]) -> list[TopicToRestore]:
         """Add the retry topics of the queues whose positions return with these topics.
         One that is open in the cluster, with its schedule topic, has newer retries than the backup."""
-        names = retries_to_restore(self._catalog, self._returned(wishes))
+        names = retries_to_restore(self._catalog, self._returned(topics))
         there = set(self._client.topics(internal=True)) if names else set()
         lacking = {target_of(name) or name for name in names if name not in there or self._closed.is_closed(name)}
-        named = {name for wish in wishes for name in wish}
+        named = {name for topic in topics for name in topic}
         added = [name for name in names if (target_of(name) or name) in lacking and name not in named]
-        return [*wishes, *(TopicToRestore(name, name) for name in added)]
+        return [*topics, *(TopicToRestore(name, name) for name in added)]
 
-    def check_topics(self, wishes: list[TopicToRestore]) -> int:
+    def check_topics(self, topics: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
 
         :raises BackupFailed: one is not in the backup, or is in the cluster already.
         """
         there = set(self._client.topics(internal=True))
-        taken = [wish for wish in wishes if wish.into in there and not self._closed.is_closed(wish.into)]
+        taken = [topic for topic in topics if topic.into in there and not self._closed.is_closed(topic.into)]
         # Topics are opened when all are full.
-        opening = len(taken) < len(wishes) and all(wish.into in there for wish in wishes)
-        if len({wish.into for wish in wishes}) < len(wishes):
+        opening = len(taken) < len(topics) and all(topic.into in there for topic in topics)
+        if len({topic.into for topic in topics}) < len(topics):
             raise BackupFailed("two topics cannot be restored under one name")
-        for wish in wishes:
-            if wish.name not in self._catalog.topics:
+        for topic in topics:
+            if topic.name not in self._catalog.topics:
                 known = join_faults(sorted(self._catalog.topics), ", ") or "none"
-                raise BackupFailed(f"the backup has no topic {wish.name!r}; it has: {known}")
-        holders = {name for name, topic in self._catalog.topics.items() if topic.schedule_target(name)}
-        _check_schedule_targets([wish for wish in wishes if wish.name in holders or not target_of(wish.name)])
-        self._include_tier({wish.name for wish in wishes})
-        is_resumed = bool(taken) and opening and self._are_full(wishes)
-        if other := next((wish for wish in taken if not (is_resumed and self._has_same_records(wish))), None):
+                raise BackupFailed(f"the backup has no topic {topic.name!r}; it has: {known}")
+        holders = {name for name, saved in self._catalog.topics.items() if saved.schedule_target(name)}
+        _check_schedule_targets([topic for topic in topics if topic.name in holders or not target_of(topic.name)])
+        self._include_tier({topic.name for topic in topics})
+        is_resumed = bool(taken) and opening and self._are_full(topics)
+        if other := next((topic for topic in taken if not (is_resumed and self._has_same_records(topic))), None):
             raise BackupFailed(
                 f"the cluster already has a topic {other.into!r}. Restore it under another name or, if the existing "
                 "topic's records are not needed, delete that topic"
             )
-        self._opened = {wish.into for wish in taken}
+        self._opened = {topic.into for topic in taken}
         side_by_side(self._compare_configs, taken)
-        self._hold_schedules(wishes)
-        for wish in wishes:
-            if self._own(wish).get(TIERED) == self._own(wish).get("remote.log.copy.disable") == "true":
+        self._hold_schedules(topics)
+        for topic in topics:
+            if self._own(topic).get(TIERED) == self._own(topic).get("remote.log.copy.disable") == "true":
                 self.notes.append(
-                    f"{wish.into} has remote.log.copy.disable=true, so all its records will stay on the disks. "
+                    f"{topic.into} has remote.log.copy.disable=true, so all its records will stay on the disks. "
                     "To upload them, add"
                     " -c remote.log.copy.disable=false and a -c local.retention.bytes=BYTES"
                 )
         for key, kind in ((TIERED, "compacted topics"), (POLICY, "schemas and schedules")):
-            if key in self._configs and (skipped := [wish.into for wish in wishes if key not in self._given(wish)]):
+            if key in self._configs and (skipped := [topic.into for topic in topics if key not in self._given(topic)]):
                 self.notes.append(
                     f"-c {key}={self._configs[key]} is not applied to {kind}: {join_faults(skipped, ', ')}"
                 )
-        names = {wish.name for wish in wishes}
-        for wish in sorted(wishes):
-            if (schedules := schedule_topic(wish.name)) in holders and schedules not in names:
+        names = {topic.name for topic in topics}
+        for topic in sorted(topics):
+            if (schedules := schedule_topic(topic.name)) in holders and schedules not in names:
                 self.notes.append(
-                    f"the scheduled records of {wish.name} are not restored without {_schedules_option(wish)}"
+                    f"the scheduled records of {topic.name} are not restored without {_schedules_option(topic)}"
                 )
-        for topic, what in self._catalog.incomplete:
-            if topic in names or (not topic and names == self._catalog.topics.keys()):
+        for name, what in self._catalog.incomplete:
+            if name in names or (not name and names == self._catalog.topics.keys()):
                 self.missing[f"missing from the backup: {what}"] = None
-        return sum(end - first for wish in wishes for first, end in self._catalog.topics[wish.name].partitions)
+        return sum(end - first for topic in topics for first, end in self._catalog.topics[topic.name].partitions)
 
-    def check_groups(self, wishes: list[TopicToRestore], is_whole: bool) -> None:
+    def check_groups(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """:raises BackupFailed: a group whose positions are to be set has members."""
-        topics = {wish.name for wish in wishes} if is_whole else self._returned(wishes)
-        closed = topics - self._opened - self._refused
+        names = {topic.name for topic in topics} if is_whole else self._returned(topics)
+        closed = names - self._opened - self._refused
         self._groups.check_stopped(closed, only_missing=not is_whole or bool(self._opened))
 
-    def _returned(self, wishes: list[TopicToRestore]) -> set[str]:
+    def _returned(self, topics: list[TopicToRestore]) -> set[str]:
         """The topics that return to the backup's cluster under their own names."""
-        return {name for name, into in wishes if name == into and self._cluster_id == self._catalog.cluster}
+        return {name for name, into in topics if name == into and self._cluster_id == self._catalog.cluster}
 
-    def check_tier(self, wishes: list[TopicToRestore]) -> None:
+    def check_tier(self, topics: list[TopicToRestore]) -> None:
         """For a dry run, name as missing the tiered storage that a cluster without a tier would refuse."""
-        tiered = [each.into for each in wishes if self._own(each).get(TIERED) == "true"]
+        tiered = [each.into for each in topics if self._own(each).get(TIERED) == "true"]
         if tiered and not self._cluster.has_tier():
             why = f"this cluster has no tier. Start its nodes with --tier, or add -c {TIERED}=false"
             self.missing[f"tiered storage for {join_faults(tiered, ', ')} ({why})"] = None
@@ -327,103 +333,103 @@ class Restorer:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
         self.notes += _unverified(unknown_ends, undescribed)
 
-    def _are_full(self, wishes: list[TopicToRestore]) -> bool:
+    def _are_full(self, topics: list[TopicToRestore]) -> bool:
         """Whether the cluster's topics reach the end offsets in the backup."""
-        for wish in wishes:
-            wanted = self._catalog.topics[wish.name].partitions
-            if missing_partitions(len(wanted), self._cluster.partition_count(wish.into)):
+        for topic in topics:
+            wanted = self._catalog.topics[topic.name].partitions
+            if missing_partitions(len(wanted), self._cluster.partition_count(topic.into)):
                 return False
-            partitions = [TopicPartition(wish.into, number) for number in range(len(wanted))]
+            partitions = [TopicPartition(topic.into, number) for number in range(len(wanted))]
             have = self._cluster.offsets(partitions)  # it waits for leaders
             if any(have[tp][1] < end for tp, (_first, end) in zip(partitions, wanted, strict=True)):
                 return False
         return True
 
-    def _has_same_records(self, wish: TopicToRestore) -> bool:
+    def _has_same_records(self, topic: TopicToRestore) -> bool:
         """Whether an open topic has the backup's last records, as far as retention and compaction have left them."""
-        topic = self._catalog.topics[wish.name]
-        partitions = [TopicPartition(wish.into, number) for number in range(len(topic.partitions))]
+        saved = self._catalog.topics[topic.name]
+        partitions = [TopicPartition(topic.into, number) for number in range(len(saved.partitions))]
         have = self._cluster.offsets(partitions)
-        for tp, (first, end) in zip(partitions, topic.partitions, strict=True):
+        for tp, (first, end) in zip(partitions, saved.partitions, strict=True):
             begin = max(first, have[tp][0], end - COMPARED)
-            if any(each.only_in != "source" for each in self._differences(topic, tp, begin, end)):
+            if any(each.only_in != "source" for each in self._differences(saved, tp, begin, end)):
                 return False
         return True
 
-    def _effective(self, topic: CatalogTopic, name: str) -> str:
+    def _effective(self, saved: CatalogTopic, name: str) -> str:
         """The value that a config had in the backup's cluster."""
-        return effective_config({**topic_defaults(self._catalog.defaults), **topic.configs}, name)
+        return effective_config({**topic_defaults(self._catalog.defaults), **saved.configs}, name)
 
     def _differences(
-        self, topic: CatalogTopic, tp: TopicPartition, begin: Offset, end: Offset
+        self, saved: CatalogTopic, tp: TopicPartition, begin: Offset, end: Offset
     ) -> list[RecordDifference]:
         """Compare the cluster's records between two offsets with the backup's, which is the source."""
-        is_compacted = "compact" in self._effective(topic, "cleanup.policy")
-        last = topic.partitions[tp.partition][1]
-        wanted = (row[0] for row in self._batches(topic.id, tp, begin, min(last, end)))
+        is_compacted = "compact" in self._effective(saved, "cleanup.policy")
+        last = saved.partitions[tp.partition][1]
+        wanted = (row[0] for row in self._batches(saved.id, tp, begin, min(last, end)))
         if have_same_batches(wanted, self._cluster.committed_batches(tp, begin, end)):
             return []
         last = last if is_compacted else min(last, end)
 
         def read(side: LogSide) -> Iterable[Record]:
             if side == "source":
-                return records_between((row[0] for row in self._batches(topic.id, tp, begin, last)), begin, last)
+                return records_between((row[0] for row in self._batches(saved.id, tp, begin, last)), begin, last)
             stored = self._cluster.committed_records(tp, begin, end)
             return (each for each in stored if each.offset < last or not is_reservation(each))
 
         return compare_records(read, end, is_compacted)[1]
 
-    def _compare_configs(self, wish: TopicToRestore) -> None:
+    def _compare_configs(self, topic: TopicToRestore) -> None:
         """Report the configs that an open topic lacks.
         They are not set, because someone else may have created the topic."""
-        have = {name: each.value for name, each in self._client.topic_configs(wish.into).items()}
-        for name, value in config_differences(self._own(wish), have).items():
+        have = {name: each.value for name, each in self._client.topic_configs(topic.into).items()}
+        for name, value in config_differences(self._own(topic), have).items():
             if name not in self._configs:
-                self.missing[f"{name}={value} of topic {wish.into} (it was open already, with another value)"] = None
+                self.missing[f"{name}={value} of topic {topic.into} (it was open already, with another value)"] = None
 
-    def topics(self, wishes: list[TopicToRestore], on_progress: Callable[[int], object]) -> None:
+    def fill_topics(self, topics: list[TopicToRestore], on_progress: Callable[[int], object]) -> None:
         """Create the topics and fill them. `on_progress` is called with the number of offsets just covered."""
         there, nodes = set(self._client.topics(internal=True)), len(self._client.nodes())
         self.check_cluster(refresh=False)
 
-        def prepare(wish: TopicToRestore) -> None:
-            topic = self._catalog.topics[wish.name]
-            count, given = len(topic.partitions), self._given(wish)
-            if wish.into in self._opened:
+        def prepare(topic: TopicToRestore) -> None:
+            saved = self._catalog.topics[topic.name]
+            count, given = len(saved.partitions), self._given(topic)
+            if topic.into in self._opened:
                 return
-            if wish.into in there:
+            if topic.into in there:
                 self._is_continued = True
-                own, wanted = self._cluster.own_configs(wish.into), self._own(wish) | WHILE_FILLED
-                if self._will_be_compacted(wish) and TIERED not in given and own.get(TIERED) == "true":
-                    raise BackupFailed(f"{wish.into} is tiered here, and compacted in this backup. {START_AGAIN}")
-                outdated = self._closed.outdated_configs(*wish, own, wanted, given, self.notes)
-                self._cluster.set_configs(wish.into, {**dict.fromkeys(outdated), **given, **WHILE_FILLED})
-                have = self._cluster.partition_count(wish.into)
+                own, wanted = self._cluster.own_configs(topic.into), self._own(topic) | WHILE_FILLED
+                if self._will_be_compacted(topic) and TIERED not in given and own.get(TIERED) == "true":
+                    raise BackupFailed(f"{topic.into} is tiered here, and compacted in this backup. {START_AGAIN}")
+                outdated = self._closed.outdated_configs(*topic, own, wanted, given, self.notes)
+                self._cluster.set_configs(topic.into, {**dict.fromkeys(outdated), **given, **WHILE_FILLED})
+                have = self._cluster.partition_count(topic.into)
                 if (lacking := missing_partitions(count, have)) is None:
-                    raise BackupFailed(f"{wish.into} has {have} partitions, and {count} in this backup. {START_AGAIN}")
+                    raise BackupFailed(f"{topic.into} has {have} partitions, and {count} in this backup. {START_AGAIN}")
                 if lacking:
-                    self._client.add_partitions(wish.into, count)
+                    self._client.add_partitions(topic.into, count)
                 return
             required = {**given, **WHILE_FILLED}
-            if ORDINARY in self._own(wish):
+            if ORDINARY in self._own(topic):
                 required[ORDINARY] = "true"
             try:
-                self._writer.create_topic(wish.into, count, min(topic.replicas, nodes), self._own(wish), required)
+                self._writer.create_topic(topic.into, count, min(saved.replicas, nodes), self._own(topic), required)
             except ClientError as failed:
                 if (
-                    isinstance(failed, InvalidConfig) or len(wishes) == 1
+                    isinstance(failed, InvalidConfig) or len(topics) == 1
                 ):  # a mistake in the command, or nothing else to do
                     raise
-                self._refused.add(wish.into)
-                with self._writer.unless_refused(f"topic {wish.into}"):
+                self._refused.add(topic.into)
+                with self._writer.unless_refused(f"topic {topic.into}"):
                     raise
 
-        side_by_side(prepare, wishes)
+        side_by_side(prepare, topics)
         partitions = [
-            (self._catalog.topics[wish.name], TopicPartition(wish.into, number), first, end)
-            for wish in wishes
-            if wish.into not in self._refused
-            for number, (first, end) in enumerate(self._catalog.topics[wish.name].partitions)
+            (self._catalog.topics[topic.name], TopicPartition(topic.into, number), first, end)
+            for topic in topics
+            if topic.into not in self._refused
+            for number, (first, end) in enumerate(self._catalog.topics[topic.name].partitions)
         ]
         if isinstance(self._store, BackupBucket) and len(partitions) > 1:
             return self._fill_concurrently(partitions, on_progress)
@@ -458,20 +464,20 @@ class Restorer:
 
     def _partition(
         self,
-        topic: CatalogTopic,
+        saved: CatalogTopic,
         tp: TopicPartition,
         first: Offset,
         end: Offset,
         on_progress: Callable[[int], object],
     ) -> None:
-        at = checked = self._resume(topic, tp, first)
+        at = checked = self._resume(saved, tp, first)
         tries = 0
-        for _batch in self._batches(topic.id, tp, first, min(at, end)):
+        for _batch in self._batches(saved.id, tp, first, min(at, end)):
             pass  # the interrupted command did not report the corruption in this range
         on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
-                for data, behind in self._requests(topic.id, tp, first, at, end):
+                for data, behind in self._requests(saved.id, tp, first, at, end):
                     began = monotonic()
                     self._cluster.put_back(tp, data)
                     self._is_link_fast = len(data) >= (monotonic() - began) * FAST_BYTES_PER_S
@@ -489,11 +495,11 @@ class Restorer:
                     )
                     raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from failed
                 self._cluster.pause(PAUSE_S * tries)
-                at = self._resume(topic, tp, max(first, checked), is_retry=True)
+                at = self._resume(saved, tp, max(first, checked), is_retry=True)
         if first:
             self._client.delete_records(*tp, first)
 
-    def _resume(self, topic: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
+    def _resume(self, saved: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
         """The end of a partition that is being filled. Its records from `first` on must be those of the backup.
 
         Below level 5, a change of the partition's members, as after the loss of a disk, takes an offset.
@@ -507,9 +513,9 @@ class Restorer:
             return at
         if low > first:
             raise BackupFailed(f"{tp} starts at offset {low}, and at {first} in this backup. {START_AGAIN}")
-        is_whole = not is_retry and "compact" in self._effective(topic, "cleanup.policy")
+        is_whole = not is_retry and "compact" in self._effective(saved, "cleanup.policy")
         begin = first if is_whole else max(first, at - COMPARED)
-        for offset, only_in in self._differences(topic, tp, begin, at) if begin < at else ():
+        for offset, only_in in self._differences(saved, tp, begin, at) if begin < at else ():
             if only_in != "source":
                 raise BackupFailed(
                     f"{tp} has a record at offset {offset} that this backup does not have. {START_AGAIN}"
@@ -519,12 +525,12 @@ class Restorer:
         return at
 
     def _requests(
-        self, topic: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
+        self, topic_id: str, tp: TopicPartition, first: Offset, at: Offset, end: Offset
     ) -> Iterator[tuple[bytes, Offset]]:
         """Batches from `at` on as they are sent, and where the log ends with them."""
         parts: list[bytearray] = []
         size = 0
-        for batch, base, after in _from_offset(self._batches(topic, tp, max(at, first), end), at):
+        for batch, base, after in _from_offset(self._batches(topic_id, tp, max(at, first), end), at):
             limit = LARGE_REQUEST_BYTES if self._is_link_fast and len(parts) < LARGE_REQUEST_BATCHES else SENT
             if parts and size + len(batch) > limit:
                 yield b"".join(parts), at
@@ -537,7 +543,7 @@ class Restorer:
         yield b"".join(parts), end
 
     def _batches(
-        self, topic: str, tp: TopicPartition, at: Offset, end: Offset
+        self, topic_id: str, tp: TopicPartition, at: Offset, end: Offset
     ) -> Iterator[tuple[memoryview, Offset, Offset]]:
         """The whole batches between two offsets, each with its first offset and its end."""
 
@@ -552,33 +558,33 @@ class Restorer:
 
         if at >= end:
             return
-        key = topic, tp.partition
+        key = topic_id, tp.partition
         row = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
         for batch, header in batches_between(self._store, row, at, end, lost, self._downloads):
             if header.max_timestamp >= 0:
                 self._oldest_ms.setdefault(tp, header.max_timestamp)
             yield batch, header.base_offset, header.end_offset
 
-    def finish(self, wishes: list[TopicToRestore], is_whole: bool) -> None:
+    def finish(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """Restore all that refers to the filled topics, and open them. `is_whole`: no topics were named."""
-        self.check_groups(wishes, is_whole)
+        self.check_groups(topics, is_whole)
         if is_whole:
             self.groups()
             self.access()
         else:
-            self.groups_of(wishes)
-        self._schemas(wishes, with_mirrors=is_whole)
-        self.open(wishes)
-        self._note_expiry(wishes)
+            self.groups_of(topics)
+        self._schemas(topics, with_mirrors=is_whole)
+        self.open(topics)
+        self._note_expiry(topics)
         if is_whole:
             self.mirrors()
-            self._closed.note_others([wish.into for wish in wishes], self.notes)
+            self._closed.note_others([topic.into for topic in topics], self.notes)
             if self._is_continued:
                 self._closed.note_other_state(self._catalog, self.notes)
-        self._mirrors.end_others([wish for wish in wishes if wish.into not in self._refused], is_whole)
+        self._mirrors.end_others([topic for topic in topics if topic.into not in self._refused], is_whole)
         self.reconcile_schedules()
 
-    def _schemas(self, wishes: list[TopicToRestore], with_mirrors: bool) -> None:
+    def _schemas(self, topics: list[TopicToRestore], with_mirrors: bool) -> None:
         """Reserve the schema IDs that may have been given out after the backup, and name those that the newest records
         need.
 
@@ -586,13 +592,13 @@ class Restorer:
             its source.
         """
         self.check_cluster()
-        filled = [wish for wish in wishes if wish.into not in self._opened | self._refused]
+        filled = [topic for topic in topics if topic.into not in self._opened | self._refused]
         named: set[int | str] = set()
-        for wish in (wish for wish in filled if wish.name in self._extended):
-            for number, (first, end) in enumerate(self._catalog.topics[wish.name].partitions):
-                tp = TopicPartition(wish.into, number)
+        for topic in (topic for topic in filled if topic.name in self._extended):
+            for number, (first, end) in enumerate(self._catalog.topics[topic.name].partitions):
+                tp = TopicPartition(topic.into, number)
                 named |= named_schemas(self._cluster.committed_records(tp, max(first, end - COMPARED), end))
-        is_filled = any(wish.into == SCHEMAS_TOPIC for wish in filled)
+        is_filled = any(topic.into == SCHEMAS_TOPIC for topic in filled)
         if not (is_filled or named) or (with_mirrors and self._mirrors.may_adopt(SCHEMAS_TOPIC)):
             return
         with self._writer.unless_refused(ID_PROTECTION):
@@ -611,20 +617,20 @@ class Restorer:
                     " registry's IMPORT mode"
                 )
 
-    def open(self, wishes: list[TopicToRestore]) -> None:
+    def open(self, topics: list[TopicToRestore]) -> None:
         """Give the topics their own configs: from now on they take records."""
         self.check_cluster()
-        closed = [wish for wish in wishes if wish.into not in self._opened | self._refused]
-        side_by_side(lambda wish: self._writer.open_topic(wish.into, self._own(wish), WHILE_FILLED), closed)
+        closed = [topic for topic in topics if topic.into not in self._opened | self._refused]
+        side_by_side(lambda topic: self._writer.open_topic(topic.into, self._own(topic), WHILE_FILLED), closed)
 
-    def _note_expiry(self, wishes: list[TopicToRestore]) -> None:
+    def _note_expiry(self, topics: list[TopicToRestore]) -> None:
         """Warn of the topics whose oldest records retention is going to delete."""
         oldest_ms = {tp.topic: ms for tp, ms in sorted(self._oldest_ms.items(), key=lambda each: -each[1])}
         expiring = []
-        for name, into in wishes:
-            topic = replace(self._catalog.topics[name], configs=self._own(TopicToRestore(name, into)))
-            retention = self._effective(topic, "retention.ms")
-            deletes = "delete" in self._effective(topic, "cleanup.policy") and retention.isdecimal()
+        for name, into in topics:
+            saved = replace(self._catalog.topics[name], configs=self._own(TopicToRestore(name, into)))
+            retention = self._effective(saved, "retention.ms")
+            deletes = "delete" in self._effective(saved, "cleanup.policy") and retention.isdecimal()
             if deletes and into in oldest_ms and oldest_ms[into] < time() * 1000 - int(retention):
                 expiring.append(into)
         if expiring:
@@ -658,12 +664,12 @@ class Restorer:
                 " Grant it `read` on them and on their topics, and rerun the command"
             )
 
-    def groups_of(self, wishes: list[TopicToRestore]) -> None:
+    def groups_of(self, topics: list[TopicToRestore]) -> None:
         """Set the missing positions in the topics that return to the backup's cluster under their own names. Name the
         other groups."""
         self.check_cluster()
-        returned = self._returned(wishes)
-        others = {wish.name for wish in wishes} - returned
+        returned = self._returned(topics)
+        others = {topic.name for topic in topics} - returned
         left = self._groups.set_positions(returned - self._refused, only_missing=True)
         for what in left:
             del self.missing[self._writer.denied[what]]
@@ -698,17 +704,17 @@ class Restorer:
         self.missing |= dict.fromkeys(failures)
 
 
-def _marked(name: str, topic: CatalogTopic) -> CatalogTopic:
+def _marked(name: str, saved: CatalogTopic) -> CatalogTopic:
     """The topic, with `ORDINARY` if only its name is that of a schedule topic.
     Releases before 0.4.0 had no schedules, and did not seal chunks."""
-    if target_of(name) and not (topic.sealed_from and topic.may_hold_schedules):
-        return replace(topic, configs={**topic.configs, ORDINARY: "true"})
-    return topic
+    if target_of(name) and not (saved.sealed_from and saved.may_hold_schedules):
+        return replace(saved, configs={**saved.configs, ORDINARY: "true"})
+    return saved
 
 
-def _needs_compaction(into: str, topic: CatalogTopic) -> bool:
+def _needs_compaction(into: str, saved: CatalogTopic) -> bool:
     """Whether retention would delete schemas or pending schedules of a topic that is restored as `into`."""
-    return into == SCHEMAS_TOPIC or (bool(target_of(into)) and ORDINARY not in topic.configs)
+    return into == SCHEMAS_TOPIC or (bool(target_of(into)) and ORDINARY not in saved.configs)
 
 
 def _unverified(unknown_ends: list[str], undescribed: list[str]) -> Iterator[str]:
@@ -731,11 +737,11 @@ def _schedules_option(target: TopicToRestore) -> str:
     return f"-t {schedule_topic(target.name)}{renamed}"
 
 
-def _check_schedule_targets(wishes: list[TopicToRestore]) -> None:
+def _check_schedule_targets(topics: list[TopicToRestore]) -> None:
     """:raises BackupFailed: schedules would be delivered to another topic than their restored target,
     which may have them already."""
-    for name, into in wishes:
-        targets = [each for each in wishes if each.name == target_of(name)]
+    for name, into in topics:
+        targets = [each for each in topics if each.name == target_of(name)]
         if targets and target_of(into) and all(each.into != target_of(into) for each in targets):
             raise BackupFailed(
                 f"{targets[0].name} would be restored as {targets[0].into}, but its scheduled records would be "

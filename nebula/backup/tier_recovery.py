@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.chunk_files import ChunkName
-from nebula.backup.making import MOMENT, choose_catalog, made_at
+from nebula.backup.making import TIME_FORMAT, choose_catalog, made_at
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.tier_references import TierListing, clusters_in
 from nebula.client.core.records.committed_batches import committed_between
@@ -52,7 +52,7 @@ class _FoundTopic(NamedTuple):
 
 def restore_plan(
     store: Place,
-    moment: str | None,
+    restore_point: str | None,
     tier_only: bool = False,
     cluster: str = "",
     asked: Collection[str] = (),
@@ -65,8 +65,8 @@ def restore_plan(
         It is called only if several clusters have used the URL.
     :raises BackupFailed: there is nothing, or the place has the objects of several clusters and none is chosen.
     """
-    if moment is not None or not isinstance(store, BackupBucket):
-        return RestorePlan(choose_catalog(store, moment), {}, [], [])
+    if restore_point is not None or not isinstance(store, BackupBucket):
+        return RestorePlan(choose_catalog(store, restore_point), {}, [], [])
     catalog = choose_catalog(store, None) if not tier_only and made_at(store) else None
     clusters, notes = clusters_in(store), []
     if catalog is None or cluster not in ("", catalog.cluster):
@@ -136,7 +136,7 @@ def _check_newest(store: Place, catalog: Catalog, others: list[str], target: Cal
     for other in (each for each in others if each != own):
         tier = TierListing(store, other)
         written_ms = tier.last_described_ms()
-        if written_ms and f"{datetime.fromtimestamp(written_ms / 1000, UTC):{MOMENT}}" >= catalog.made:
+        if written_ms and f"{datetime.fromtimestamp(written_ms / 1000, UTC):{TIME_FORMAT}}" >= catalog.made:
             raise BackupFailed(
                 f"{store.path} has a backup of {catalog.made}, and newer objects of another cluster. Choose one with"
                 f" --cluster=ID: {catalog.cluster} (the backup), {other} ({_summary(tier, False)})"

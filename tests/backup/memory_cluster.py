@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections import defaultdict
+from contextlib import nullcontext
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from uuid import uuid4
@@ -22,8 +23,8 @@ from nebula.backup.cluster_access import (
 )
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import BackupBucket
-from nebula.backup.restoring import Restorer, TopicToRestore
-from nebula.backup.tier_recovery import restore_plan
+from nebula.backup.procedures import Restore, RestoreOptions
+from nebula.backup.restoring import TopicToRestore
 from nebula.client import GroupRow, Node
 from nebula.client.core.administration.admin import TOPIC, Config
 from nebula.client.core.consuming.offsets import COMMITTED, Fetched
@@ -320,24 +321,15 @@ class MemoryCase(TextCase):
     def restore(self, *topics, configs=None, keep_closed=False, missing=(), notes=()):
         """Restore all topics, or those given as NAME or NAME=NEW_NAME, and assert what that reports.
         With `notes=None`, the notes are not compared."""
-        wishes = [TopicToRestore(each.split("=")[0], each.split("=")[-1]) for each in topics]
-        plan = restore_plan(self.place, None, asked=[wish.name for wish in wishes])
-        wishes = wishes or [TopicToRestore(name, name) for name in plan.catalog.topics]
-        restorer = Restorer(self.new, self.place, plan.catalog, configs, latest=True)
-        wishes = restorer.with_retries(wishes)
-        if plan.schemas is not None:
-            wishes = restorer.use_uploaded_schemas(plan.schemas, wishes)
-        restorer.compare_defaults(wishes, not topics)
-        offsets, progress = restorer.check_topics(wishes), []
-        if not keep_closed:
-            restorer.check_groups(wishes, not topics)
-        restorer.topics(wishes, progress.append)
-        if not keep_closed:
-            restorer.finish(wishes, not topics)
-        self.assert_texts(restorer.missing, *missing)
+        named = [TopicToRestore.parse(each) for each in topics]
+        options = RestoreOptions(topics=named, configs=configs or {}, keep_closed=keep_closed)
+        reported, progress = [], []
+        restore = Restore(self.place, options, self.new.cluster_id)
+        result = restore.run(self.new, reported.append, lambda _total: nullcontext(progress.append))
+        self.assert_texts(result.missing, *missing)
         if notes is not None:
-            self.assert_texts(restorer.notes, *notes)
-        return offsets, sum(progress)
+            self.assert_texts(reported, *notes)
+        return result.offsets, sum(progress)
 
     def restored(self, partition=0, **expected):
         """The `text` of "t" after a restore into an empty cluster."""

@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import tarfile
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
@@ -20,8 +21,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import verify_backup
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import BackupWriter, catalogs, choose_catalog, thin_out
+from nebula.backup.making import BackupWriter, catalogs, choose_catalog, prune
 from nebula.backup.places import PART, BackupDirectory, BackupFile, place_at
+from nebula.backup.procedures import Restore, RestoreOptions, create_backup
 from nebula.backup.restoring import Restorer, TopicToRestore
 from nebula.client import NebulaClient
 from nebula.client.core.administration.acls import Acl
@@ -37,7 +39,7 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 
-def unheard(_count):
+def ignore(_value):
     pass
 
 
@@ -49,24 +51,14 @@ def interrupted(_count):
     raise Interrupted
 
 
-def back_up(client, place, topics=None, told=unheard, now=None):
-    making = BackupWriter(ClusterAccess(client), place, now)
-    making.read_metadata(topics)
-    making.read(told)
-    return making
+def back_up(client, place, topics=None, on_progress=ignore, now=None):
+    cluster = ClusterAccess(client)
+    return create_backup(cluster, place, topics or (), 100, ignore, lambda _total: nullcontext(on_progress), now)
 
 
-def put_back(client, place, wishes=None, told=unheard, configs=None):
-    catalog = choose_catalog(place, None)
-    wishes = wishes or [TopicToRestore(name, name) for name in catalog.topics]
-    restoring = Restorer(ClusterAccess(client), place, catalog, configs)
-    restoring.check_topics(wishes)
-    restoring.topics(wishes, told)
-    restoring.groups()
-    restoring.access()
-    restoring.open(wishes)
-    restoring.reconcile_schedules()
-    return restoring
+def restore(client, place, topics=(), on_progress=ignore, configs=None, on_note=ignore):
+    procedure = Restore(place, RestoreOptions(topics=topics, configs=configs or {}), client.cluster_id)
+    return procedure.run(ClusterAccess(client), on_note, lambda _total: nullcontext(on_progress))
 
 
 def records(client: NebulaClient, topic: str) -> dict:
@@ -125,7 +117,7 @@ class BackupTests(BackupCase):
         making.read_metadata()
         self.client.delete_topic("orders")
         self.fill("orders", 200)
-        making.read(unheard)
+        making.read(ignore)
         catalog = choose_catalog(self.place, None)
         self.assertEqual(list(catalog.topics), ["payments"])
         self.assertEqual(catalog.incomplete, [["", "topic orders (it was recreated during the backup)"]])
@@ -142,7 +134,7 @@ class BackupTests(BackupCase):
         making.read_metadata()
         self.patch(cluster, "fetch", ClusterAccess(self.other).fetch)
         self.patch(self.client, "cluster_id", self.other.cluster_id)
-        self.assertRaises(BackupFailed, making.read, unheard)
+        self.assertRaises(BackupFailed, making.read, ignore)
         self.assertEqual(list(self.place.names()), [])
 
     def admin_and_bob(self):
@@ -176,12 +168,12 @@ class BackupTests(BackupCase):
         self.fill("orders", 100)
         back_up(self.client, self.place)
         restoring = Restorer(ClusterAccess(self.other), self.place, choose_catalog(self.place, None))
-        wishes = [TopicToRestore("orders", "orders")]
-        restoring.check_topics(wishes)
-        restoring.topics(wishes, unheard)
+        selected = [TopicToRestore("orders", "orders")]
+        restoring.check_topics(selected)
+        restoring.fill_topics(selected, ignore)
         with mock.patch.object(self.other, "cluster_id", self.client.cluster_id):
-            self.assertRaises(BackupFailed, restoring.topics, wishes, unheard)
-            self.assertRaises(BackupFailed, restoring.open, wishes)
+            self.assertRaises(BackupFailed, restoring.fill_topics, selected, ignore)
+            self.assertRaises(BackupFailed, restoring.open, selected)
             for step in (restoring.groups, restoring.access, restoring.mirrors, restoring.reconcile_schedules):
                 self.assertRaises(BackupFailed, step)
 
@@ -217,7 +209,7 @@ class BackupTests(BackupCase):
                     making = back_up(self.client, place)
                     self.assertEqual("no topic IDs" in " ".join(making.notes), is_continued)
             self.assertEqual((making.left, making.catalog.incomplete), (300, []))
-            self.assertEqual(put_back(self.other, place).missing, {})
+            self.assertEqual(restore(self.other, place).missing, [])
             for topic in ("orders", "payments"):
                 self.assertEqual(records(self.other, topic), records(self.client, topic))
                 self.other.delete_topic(topic)
@@ -240,7 +232,7 @@ class BackupTests(BackupCase):
             log[2][-1] ^= 1
             failed = self.assertRaises(BackupFailed, back_up, self.client, BackupDirectory(self.mktemp()))
         self.assertIn("old-0 cannot be read from offset 2", str(failed))
-        self.assertEqual(put_back(self.other, self.place).missing, {})
+        self.assertEqual(restore(self.other, self.place).missing, [])
         found = {offset: row[0] for (_number, offset), row in records(self.other, "old").items()}
         self.assertEqual(found, {0: b"k0", 1: b"k1", 2: b"k2", 4: b"k4", 5: b"k"})
 
@@ -257,7 +249,7 @@ class BackupTests(BackupCase):
             starts = {TopicPartition("orders", 0): 60, TopicPartition("orders", 1): 70}
             ClusterAccess(self.client).begin_share("packing", starts)
             back_up(self.client, place)
-            put_back(self.other, place)
+            restore(self.other, place)
             self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
             for topic in ("orders", "emptied"):
                 self.assertEqual(self.other.offsets(topic), self.client.offsets(topic))
@@ -279,13 +271,13 @@ class BackupTests(BackupCase):
         self.fill("orders")
         first = BackupWriter(ClusterAccess(self.client), self.place, datetime(2026, 1, 1, tzinfo=UTC))
         first.read_metadata()
-        first.read(unheard)
+        first.read(ignore)
         before = {name: self.place.read(name) for name in self.place.names()}
         self.client.publish("orders", "k", "late", partition=0)
         second = BackupWriter(ClusterAccess(self.client), self.place)
         second.read_metadata()
         self.assertEqual((first.left, second.left), (300, 1))
-        second.read(unheard)
+        second.read(ignore)
         new = set(self.place.names()) - set(before)
         self.assertEqual(len(new), 2)  # the record, and the catalog
         self.assertEqual(before, {name: self.place.read(name) for name in before})
@@ -306,11 +298,11 @@ class BackupTests(BackupCase):
 
         self.enterContext(mock.patch.object(ClusterAccess, "pause"))
         with mock.patch.object(ClusterAccess, "put_back", late):
-            put_back(self.other, self.place)
+            restore(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
         with mock.patch.object(ClusterAccess, "put_back", side_effect=waits):
             failed = self.assertRaises(
-                BackupFailed, put_back, self.other, self.place, [TopicToRestore("orders", "again")]
+                BackupFailed, restore, self.other, self.place, [TopicToRestore("orders", "again")]
             )
         self.assertIn("again-0 no longer accepts records. Run `nebula doctor` for the reason", str(failed))
 
@@ -318,13 +310,13 @@ class BackupTests(BackupCase):
         """Broken: a single topic could not be looked at as it was, beside the one that goes on."""
         self.fill("orders", **{"cleanup.policy": "compact"})
         back_up(self.client, self.place, ["orders"])
-        text = self.assertRaises(BackupFailed, put_back, self.client, self.place)
+        text = self.assertRaises(BackupFailed, restore, self.client, self.place)
         self.assertIn("already has a topic 'orders'", str(text))
         self.assertIn(
             "no topic 'order'",
-            str(self.assertRaises(BackupFailed, put_back, self.client, self.place, [TopicToRestore("order", "x")])),
+            str(self.assertRaises(BackupFailed, restore, self.client, self.place, [TopicToRestore("order", "x")])),
         )
-        put_back(self.client, self.place, [TopicToRestore("orders", "before")], configs={"retention.ms": "-1"})
+        restore(self.client, self.place, [TopicToRestore("orders", "before")], configs={"retention.ms": "-1"})
         self.assertEqual(records(self.client, "before"), records(self.client, "orders"))
         self.assertEqual(self.client.topic_configs("before")["cleanup.policy"].value, "compact")
 
@@ -348,15 +340,15 @@ class BackupTests(BackupCase):
         """Broken: a damaged backup would be found when it is needed."""
         self.fill("orders")
         back_up(self.client, self.place)
-        self.assertEqual(verify_backup(self.place, unheard), 6)
+        self.assertEqual(verify_backup(self.place, ignore), 6)
         name = next(name for name in self.place.names() if name.endswith(".batches"))
         data = bytearray(self.place.read(name))
         data[-1] ^= 1
         self.place.write(name, bytes(data))
-        self.assertIn(name, str(self.assertRaises(BackupFailed, verify_backup, self.place, unheard)))
-        self.assertIn(name, "".join(put_back(self.other, self.place).missing))
+        self.assertIn(name, str(self.assertRaises(BackupFailed, verify_backup, self.place, ignore)))
+        self.assertIn(name, "".join(restore(self.other, self.place).missing))
         self.place.remove([name])
-        self.assertIn("lacks offsets 0", str(self.assertRaises(BackupFailed, verify_backup, self.place, unheard)))
+        self.assertIn("lacks offsets 0", str(self.assertRaises(BackupFailed, verify_backup, self.place, ignore)))
         self.place.write(self.place.names()[0], b"{}")
         self.assertRaises(DecodeError, catalogs, self.place)
 
@@ -374,7 +366,7 @@ class BackupTests(BackupCase):
             path.write_bytes(corrupt := intact[:at] + fill + intact[at + len(fill) :])
             place = place_at(str(path))
             self.assertEqual(len(place.names()), len(starts) - 1)
-            for refused in (lambda place=place: verify_backup(place, unheard), place.alone().__enter__):
+            for refused in (lambda place=place: verify_backup(place, ignore), place.alone().__enter__):
                 self.assertRegex(str(self.assertRaises(BackupFailed, refused)), f"corrupt header at byte {at}[.;]")
             self.assertEqual(path.read_bytes(), corrupt)
         ran = nebula("backup", "restore", str(path), "-t", "orders=older", "-b", self.new.bootstrap)
@@ -392,9 +384,9 @@ class BackupTests(BackupCase):
         for hours, new, left in ((0, 0, 100), (1, 1, 1), (30, 0, 0), (31, 1, 102), (32, 1, 1)):
             self.client.publish_many("users", [("k1", None)] * new)
             self.assertEqual(back_up(self.client, self.place, now=began + timedelta(hours=hours)).left, left, hours)
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual(len({name.split("/")[1] for name in self.place.names() if name.startswith("topics")}), 1)
-        put_back(self.other, self.place)
+        restore(self.other, self.place)
         self.assertEqual(records(self.other, "users"), records(self.client, "users"))
 
     def test_moments(self):
@@ -430,7 +422,7 @@ class BackupTests(BackupCase):
         back_up(self.client, self.place, now=datetime(2999, 1, 1, tzinfo=UTC))
         self.fill("orders", 100)
         self.assertIn("this one is dated 2999-01-01T00-00-01Z", back_up(self.client, self.place).notes[0])
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual(choose_catalog(self.place, None).records, 200)
 
     @in_tier("gate")
@@ -442,9 +434,12 @@ class BackupTests(BackupCase):
         quota = {"entity": {"client-id": "app"}, "values": {"producer_byte_rate": 1e6}}
         catalog = replace(catalog, rules=[Acl("User:alice", "read", "topic", "orders")._asdict()], quotas=[quota])
         self.place.write(f"catalogs/{catalog.made}.json", catalog.encode())
-        done = put_back(self.other, self.place, configs={"min.insync.replicas": "1"})
+        notes = []
+        done = restore(
+            self.other, self.place, configs={"min.insync.replicas": "1", "retention.ms": "-1"}, on_note=notes.append
+        )
         self.assertEqual(
-            (done.notes, done.missing), (["the ACLs are skipped: this cluster does not authenticate clients"], {})
+            (notes, done.missing), (["the ACLs are skipped: this cluster does not authenticate clients"], [])
         )
         self.assertEqual([each.values for each in self.other.quotas()], [quota["values"]])
         self.other.publish("orders", "k", "open")
@@ -457,20 +452,20 @@ class BackupTests(BackupCase):
             self.fill(topic, 100)
         back_up(self.client, self.place)
         real = Restorer.open
-        with mock.patch.object(Restorer, "open", lambda restoring, wishes: real(restoring, wishes[:1])):
-            put_back(self.other, self.place)
+        with mock.patch.object(Restorer, "open", lambda restoring, selected: real(restoring, selected[:1])):
+            restore(self.other, self.place)
         with mock.patch.object(TopicCalls, "ends", mock.AsyncMock(return_value=({}, {}))):  # as during an election
-            put_back(self.other, self.place)
+            restore(self.other, self.place)
         self.other.publish("b", "k", "open")
-        self.assertIn("already", str(self.assertRaises(BackupFailed, put_back, self.other, self.place)))
+        self.assertIn("already", str(self.assertRaises(BackupFailed, restore, self.other, self.place)))
 
     def test_nothing_there(self):
         """Broken: a check of a wrong path, or of a backup that never became whole, says that all is in order."""
         self.fill("orders")
         for _time in range(2):
-            for read in (lambda: verify_backup(self.place, unheard), lambda: choose_catalog(self.place, None)):
+            for read in (lambda: verify_backup(self.place, ignore), lambda: choose_catalog(self.place, None)):
                 self.assertIn("no complete backup", str(self.assertRaises(BackupFailed, read)))
-            self.assertRaises(Interrupted, back_up, self.client, self.place, told=interrupted)
+            self.assertRaises(Interrupted, back_up, self.client, self.place, on_progress=interrupted)
 
     @in_tier("gate")
     def test_thinned_out(self):
@@ -483,10 +478,10 @@ class BackupTests(BackupCase):
         self.client.delete_topic("old")
         self.place.remove([first])
         back_up(self.client, self.place)
-        self.assertEqual(thin_out(self.place, 2), 0)
-        self.assertEqual(thin_out(self.place, 1), 3)  # the catalog, and a chunk for each partition of "old"
+        self.assertEqual(prune(self.place, 2), 0)
+        self.assertEqual(prune(self.place, 1), 3)  # the catalog, and a chunk for each partition of "old"
         self.assertEqual(len(catalogs(self.place)), 1)
-        put_back(self.other, self.place)
+        restore(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 
 

@@ -10,7 +10,7 @@ from nebula.backup import transaction_cut
 from nebula.backup.catalog_state import CatalogState
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.errors.client import TimedOut
-from tests.backup.test_backup import BackupCase, back_up, put_back, records
+from tests.backup.test_backup import BackupCase, back_up, records, restore
 
 TIER = "gate"
 
@@ -46,7 +46,7 @@ class OpenTransactionTests(BackupCase):
 
         self.patch(ClusterAccess, "offsets_when_stable", commit_during_the_long_wait)
         self.assertEqual(back_up(self.client, self.place).catalog.incomplete, [])
-        put_back(self.other, self.place)
+        restore(self.other, self.place)
         self.assertEqual(sorted(records(self.other, "out")), [(0, 0), (0, 1), (1, 0)])
 
     def test_it_stays_open(self):

@@ -317,7 +317,7 @@ class MirrorTests(MemoryCase):
     def test_an_active_mirror_is_created_again(self):
         """If this failed, a restored standby would stop following, deliver schedules, or diverge in its schemas."""
         self.assert_texts(self.back_up().catalog.topics["t"].doubts, "lost tombstones")
-        self.restore()
+        self.restore(notes=["may not be exact"])
         self.assertEqual(
             (self.new.orders, self.is_independent()), ([(1, "mirror-create", json.dumps(OPTIONS))], (False, False))
         )
@@ -326,7 +326,13 @@ class MirrorTests(MemoryCase):
         """If this failed, the cluster would reuse schema IDs, or never deliver its schedules."""
         self.back_up()
         before(self.new, "order", InvalidRequest("no source"))
-        self.restore(notes=["mirror east is not restored.* --users$", f"part of a transaction: {OWN}, _schemas, t"])
+        self.restore(
+            notes=[
+                "may not be exact",
+                "mirror east is not restored.* --users$",
+                f"part of a transaction: {OWN}, _schemas, t",
+            ]
+        )
         self.assertEqual(self.is_independent(), (True, True))
 
     def test_topics_that_were_not_mirrored(self):

@@ -10,7 +10,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.chunk_files import ChunkName
 from nebula.backup.cluster_access import PREFETCHED
 from nebula.backup.continuation import has_last_records
-from nebula.backup.making import choose_catalog, made_at, thin_out
+from nebula.backup.making import choose_catalog, made_at, prune
 from nebula.backup.places import BackupDirectory
 from nebula.cluster.configs import RESTORING
 from nebula.errors.client import (
@@ -54,7 +54,7 @@ class ReadingTests(MemoryCase):
         self.old.log(*T1).write("x")
         before(self.old, "offsets", NotLeader(), lambda partitions, *_: T0 in partitions)
         self.back_up(after_s=86_400, incomplete=["t-0 from offset 4 on .it has no leader"])
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual((self.restored(missing=["no leader"]), self.new.text(*T1)), ("abcd", "x"))
         before(self.old, "offsets", NotAuthorised())
         self.assertRaises(NotAuthorised, self.back_up)
@@ -114,7 +114,7 @@ class ReadingTests(MemoryCase):
         self.back_up(after_s=59)
         self.log.write("e")
         self.back_up(after_s=-3600, notes=["this one is dated 2026-01-01T00-01-01Z"])
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual(self.restored(), "abcde")
 
     def test_a_selection_has_whole_names(self):
@@ -135,7 +135,7 @@ class HistoryTests(MemoryCase):
         for letters in ("", "de"):
             self.rewrite(3, letters)
             self.back_up(incomplete=DIVERGED)
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual(self.restored(missing=DIVERGED), "abcd")
 
     def test_another_last_batch(self):
@@ -308,7 +308,7 @@ class ThinningTests(MemoryCase):
         for self.log.start in (0, 4, 5):
             self.log.write("x")
             self.back_up()
-        self.assertEqual([(thin_out(self.place, most), self.verify()) for most in (3, 2, 1)], [(0, 7), (1, 7), (2, 2)])
+        self.assertEqual([(prune(self.place, most), self.verify()) for most in (3, 2, 1)], [(0, 7), (1, 7), (2, 2)])
         deleted = [name.split("/")[1] for operation, name in self.bucket.requests if operation == "delete"]
         self.assertEqual((deleted, self.restored()), (["catalogs", "catalogs", "topics"], ".....xx"))
 
@@ -316,12 +316,12 @@ class ThinningTests(MemoryCase):
         """If this failed, backups of one topic would push out the only backup of the others."""
         self.old.create_topic("u").write("x")
         made = [self.back_up(), self.back_up(["u"], notes=["such as t"]), self.back_up(["u"])]
-        self.assertEqual((thin_out(self.place, 1), made_at(self.place)), (1, [each.catalog.made for each in made[::2]]))
+        self.assertEqual((prune(self.place, 1), made_at(self.place)), (1, [each.catalog.made for each in made[::2]]))
 
     def test_a_corrupt_catalog(self):
         """If this failed, one flipped bit would make --keep delete all records."""
         self.place.write(f"catalogs/{self.back_up().catalog.made}.json", b"{")
-        self.assertEqual(thin_out(self.place, 1), 0)
+        self.assertEqual(prune(self.place, 1), 0)
         self.assertRaisesRegex(BackupFailed, "cannot be read", self.verify)
 
     def test_a_time_before_the_first_backup(self):
@@ -339,14 +339,14 @@ class ThinningTests(MemoryCase):
         self.log.start = 4
         del self.old.known["gone"]
         self.back_up()
-        self.assertEqual([thin_out(self.place, most) for most in (2, 1)], [0, 3])
+        self.assertEqual([prune(self.place, most) for most in (2, 1)], [0, 3])
         self.assertEqual((self.restored(1), len(list(Path(self.place.path, "topics").iterdir()))), ("x", 1))
 
     def test_a_corrupt_catalog_between_intact_ones(self):
         """If this failed, chunks that only an unreadable restore point needs would be deleted."""
         made = [self.back_up().catalog.made for self.log.start in (0, 4, 4, 4)]
         self.place.write(f"catalogs/{made[2]}.json", b"{")
-        self.assertEqual((thin_out(self.place, 3), made_at(self.place), len(self.chunks())), (1, made[1:], 1))
+        self.assertEqual((prune(self.place, 3), made_at(self.place), len(self.chunks())), (1, made[1:], 1))
 
     def test_a_check_covers_older_restore_points(self):
         """If this failed, a check would pass although --at cannot restore a partition."""

@@ -17,7 +17,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.backup.catalog import Catalog
 from nebula.backup.checking import verify_backup
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.making import choose_catalog, thin_out
+from nebula.backup.making import choose_catalog, prune
 from nebula.backup.places import BackupDirectory
 from nebula.backup.restoring import WHILE_FILLED
 from nebula.broker.coordinators.consumer_groups import Coordinators
@@ -29,7 +29,7 @@ from nebula.model import TopicPartition
 from nebula.records.compaction import filler_batch
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
-from tests.backup.test_backup import back_up, records, unheard
+from tests.backup.test_backup import back_up, ignore, records
 from tests.cli.running import Ran, nebula
 
 TIER = "full"
@@ -85,8 +85,8 @@ class PartialTests(SynchronousTestCase):
             ran = self.create()
         self.assertEqual(ran.code, 1)
         self.assertIn("except orders-0 from offset 5 on (it has no leader)", ran.err)
-        thin_out(self.place, 1)
-        verify_backup(self.place, unheard)
+        prune(self.place, 1)
+        verify_backup(self.place, ignore)
         ran = self.restore()
         self.assertEqual((ran.code, "orders-0 from offset 5 on" in ran.err), (1, True))
         self.assertEqual(

@@ -15,7 +15,7 @@ from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import ClientError
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
-from tests.backup.test_backup import BackupCase, Interrupted, back_up, interrupted, put_back, records
+from tests.backup.test_backup import BackupCase, Interrupted, back_up, interrupted, records, restore
 from tests.cli.running import nebula
 
 TIER = "full"
@@ -25,16 +25,16 @@ class BackupTests(BackupCase):
     def test_interruptions(self):
         """Broken: an interrupted backup or restoration would have to begin anew, or would double records."""
         self.fill("orders")
-        self.assertRaises(Interrupted, back_up, self.client, self.place, told=interrupted)
+        self.assertRaises(Interrupted, back_up, self.client, self.place, on_progress=interrupted)
         self.assertRaises(BackupFailed, choose_catalog, self.place, None)
         back_up(self.client, self.place)
-        self.assertRaises(Interrupted, put_back, self.other, self.place, told=interrupted)
+        self.assertRaises(Interrupted, restore, self.other, self.place, on_progress=interrupted)
         with NebulaClient(self.new.bootstrap, delivery_timeout=2) as producer:
             self.assertIn("being restored", str(self.assertRaises(ClientError, producer.publish, "orders", "k", "v")))
         self.assertTrue(
             any("orders" in note for note in back_up(self.other, BackupDirectory(self.directory + "/other")).notes)
         )
-        put_back(self.other, self.place)
+        restore(self.other, self.place)
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 
     def test_consumers_that_start_during_a_restore(self):
@@ -121,7 +121,7 @@ class BackupTests(BackupCase):
         self.place.write(damaged, bytes(data))
         self.place.remove([missing])
         self.assertRaises(
-            Interrupted, put_back, self.other, self.place, told=lambda count: count and interrupted(count)
+            Interrupted, restore, self.other, self.place, on_progress=lambda count: count and interrupted(count)
         )
         ran = nebula("backup", "restore", self.place.path, "-b", self.new.bootstrap)
         self.assertEqual(ran.code, 1)
@@ -146,6 +146,6 @@ class BackupTests(BackupCase):
             self.client.reset_group("billing", "orders", 25)
             ClusterAccess(self.client).begin_share("packing", {place: 25})
             back_up(self.client, self.place)
-        put_back(self.other, self.place)
+        restore(self.other, self.place)
         self.assertEqual(self.other.group_offsets("billing"), {place: 5})
         self.assertEqual(ClusterAccess(self.other).share_starts("packing"), {place: 5})

@@ -150,12 +150,12 @@ class FillingTests(MemoryCase):
 
     def test_every_step_checks_the_cluster(self):
         """If this failed, a step of a restore would change another cluster that has taken over the address."""
-        restorer, wishes = Restorer(self.new, self.place, self.back_up().catalog), [TopicToRestore("t", "t")]
+        restorer, selected = Restorer(self.new, self.place, self.back_up().catalog), [TopicToRestore("t", "t")]
         self.new.id = "other"
         for step in (
-            partial(restorer.topics, wishes, int),
-            partial(restorer.open, wishes),
-            partial(restorer.groups_of, wishes),
+            partial(restorer.fill_topics, selected, int),
+            partial(restorer.open, selected),
+            partial(restorer.groups_of, selected),
             restorer.groups,
             restorer.access,
             restorer.mirrors,

@@ -16,7 +16,7 @@ from nebula.errors.client import TimedOut
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
-from tests.backup.test_backup import back_up, put_back
+from tests.backup.test_backup import back_up, restore
 from tests.broker.schedules.test_schedules import SCHEDULES, folder, values
 from tests.cli.running import nebula
 from tests.support.tiers import in_tier
@@ -76,7 +76,7 @@ class RestoreTests(RestoreCase):
         self.client.publish("jobs", "k", "again", at=time.time() + 5 * 3600, schedule_id="first")
         place, other = place_at(self.backup_with({FIRST: self.before[FIRST]})), self.new.client()
         with mock.patch.object(other, "alter_topic_configs", side_effect=TimedOut("no response")):
-            (missing,) = put_back(other, place).missing
+            (missing,) = restore(other, place).missing
         self.assertIn("nebula schedule reconcile jobs", missing)
         configs = {name: each.value for name, each in other.topic_configs(SCHEDULES).items()}
         self.assertFalse(CompactionConfig.of(configs).compact)

@@ -19,7 +19,7 @@ from nebula.backup import places
 from nebula.backup.catalog import FORM, BackupFailed, Catalog, CatalogOffset, CatalogTopic
 from nebula.backup.checking import batches_between
 from nebula.backup.chunk_files import ChunkName
-from nebula.backup.making import thin_out
+from nebula.backup.making import prune
 from nebula.backup.places import EXPIRY_S, LEASES, TRUSTED_S, BackupBucket, place_at
 from nebula.model import DecodeError
 from tests.backup.memory_cluster import MemoryCase, before
@@ -62,7 +62,7 @@ class BucketLockTests(MemoryCase):
         for operation, act in (
             ("list", self.place.names),
             ("get", self.restore),
-            ("delete", partial(thin_out, self.place, 0)),
+            ("delete", partial(prune, self.place, 0)),
         ):
             self.bucket.failing = {operation: "backup/topics"}
             self.assertRaisesRegex(BackupFailed, "Check the URL", act)
@@ -116,7 +116,7 @@ class FileTests(SynchronousTestCase):
         directory = place_at(str(root))
         for name in ("catalogs/products.json", "catalogs/prices.json"):
             directory.write(name, b"{}")
-        self.assertEqual(thin_out(directory, 1), 0)
+        self.assertEqual(prune(directory, 1), 0)
         place_at(str(root / "photos.tar")).write("holiday.jpg", b"1")
         self.assertRaisesRegex(BackupFailed, "other files", place_at(str(root / "photos.tar")).alone().__enter__)
 

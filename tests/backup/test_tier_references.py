@@ -15,7 +15,7 @@ from nebula.backup import restoring, tier_references
 from nebula.backup.catalog import BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, Gap, batches_between, merged, take_inventory, verify_backup
 from nebula.backup.chunk_files import ChunkName, chunks
-from nebula.backup.making import list_restore_points, thin_out
+from nebula.backup.making import list_restore_points, prune
 from nebula.backup.places import BackupBucket
 from nebula.backup.restoring import PARTITIONS_AT_ONCE, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
@@ -271,7 +271,7 @@ class ReferenceTests(SynchronousTestCase):
         restorer.check_topics([TopicToRestore(name, name)])
         cluster.client.nodes.return_value = [1]
         cluster.offsets.side_effect = lambda places: dict.fromkeys(places, (0, 0))
-        restorer.topics([TopicToRestore(name, name)], lambda _count: None)
+        restorer.fill_topics([TopicToRestore(name, name)], lambda _count: None)
         return " ".join(restorer.missing), " ".join(restorer.notes)
 
     def test_request_sizes(self) -> None:
@@ -432,7 +432,7 @@ class ReferenceTests(SynchronousTestCase):
         """If this failed, a backup would keep a second copy of tiered records, or would delete objects of the tier."""
         third = self.upload(20, 30)
         self.catalog = self.back_up("2", 30, 33)
-        self.assertEqual(thin_out(self.place, 2), 0)
-        self.assertEqual(thin_out(self.place, 1), 2)
+        self.assertEqual(prune(self.place, 2), 0)
+        self.assertEqual(prune(self.place, 1), 2)
         self.assertLessEqual({self.first, self.second, third}, set(self.store.objects))
         self.assertEqual(verify_backup(self.place, lambda _count: None), 33)

@@ -11,7 +11,7 @@ from unittest import mock
 from nebula.backup import cluster_access, tier_references
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import take_inventory
-from nebula.backup.making import TIERED, thin_out
+from nebula.backup.making import TIERED, prune
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.tier_recovery import include_deleted_records, restore_plan
 from nebula.backup.tier_references import TierListing, unkept_records
@@ -35,6 +35,7 @@ from tests.backup.test_registry_merge import schema
 
 TIER = "quick"
 
+NO_BACKUP = "no backup is used"
 UNKNOWN_END = "not verified: the ends of tiered partitions"
 
 
@@ -83,7 +84,7 @@ class ReferenceTests(TieredCase):
         self.assertEqual((writer.left, writer.referenced, self.restored(notes=[UNKNOWN_END])), (2, ["t"], "abcdefgh"))
         self.log.write("ij")
         self.upload(6, 9)
-        self.assertEqual([self.back_up().left, self.back_up().left, thin_out(self.place, 1)], [1, 0, 3])
+        self.assertEqual([self.back_up().left, self.back_up().left, prune(self.place, 1)], [1, 0, 3])
         self.assertEqual(self.restored(notes=None), "abcdefghij")
 
     def test_objects_that_are_gone(self):
@@ -125,7 +126,7 @@ class ReferenceTests(TieredCase):
         self.bucket.put(self.upload(6, 8), b"corrupt")
         self.status["holes"] = [[6, 8, "corrupt"]]
         self.back_up()
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertEqual(self.restored(notes=None), "abcdefgh")
 
     def test_a_partition_without_a_leader(self):
@@ -203,7 +204,7 @@ class RecoveryTests(TieredCase):
                 positions_path("old", self.topic_id, node),
                 PositionsSnapshot(positions, {"q": {"a": str(at)}}, written_ms=at).encode(),
             )
-        self.assertEqual(self.restored(notes=[UNKNOWN_END]), "abcdef")
+        self.assertEqual(self.restored(notes=[NO_BACKUP, "no waiting retries", UNKNOWN_END]), "abcdef")
         self.assertEqual(
             (self.new.committed["g"][T0].offset, self.new.shares["q"][T0].start, self.new.of_groups["q"]),
             (5, 5, {"a": "5"}),
@@ -222,7 +223,7 @@ class RecoveryTests(TieredCase):
         self.assert_texts(
             [*plan.catalog.topics, *plan.left_out, *plan.notes], "no backup", "deleted topic t is left out"
         )
-        self.restore("t", missing=["offsets 6 to 6 of t-0 .the topic was deleted"])
+        self.restore("t", missing=["offsets 6 to 6 of t-0 .the topic was deleted"], notes=[NO_BACKUP])
         self.log.truncate(6)
         self.back_up()
         self.restored(notes=["not restored: offsets 6 to 6"])
@@ -270,7 +271,7 @@ class RecoveryTests(TieredCase):
         self.old.create_topic("_schemas", configs=COMPACTED)
         self.register(1)
         self.new.create_topic("_schemas")
-        self.restore(notes=["this cluster has a registry", UNKNOWN_END])
+        self.restore(notes=[NO_BACKUP, "this cluster has a registry", UNKNOWN_END])
         self.back_up()
         self.assertIsNone(restore_plan(self.place, None).schemas)
         for number, topic_id, ids in (2, None, [1, 2]), (3, "f" * 32, [1]):
@@ -282,5 +283,5 @@ class RecoveryTests(TieredCase):
         """If this failed, another schema would get its ID, and records would be decoded wrongly."""
         self.old.publish_later("t", None, b"\0\0\0\0\x09value")
         self.upload(6, 9)
-        self.restore(notes=[UNKNOWN_END, r"name the IDs 9\."])
+        self.restore(notes=[NO_BACKUP, UNKNOWN_END, r"name the IDs 9\."])
         self.assertEqual(self.schemas(), ["reserved"])

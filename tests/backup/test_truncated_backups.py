@@ -12,7 +12,7 @@ from nebula.backup.chunk_files import ChunkName, chunks
 from nebula.backup.making import choose_catalog
 from nebula.levels import THIRD
 from nebula.records.batch import walk
-from tests.backup.test_backup import BackupCase, Interrupted, back_up, put_back, records, unheard
+from tests.backup.test_backup import BackupCase, Interrupted, back_up, ignore, records, restore
 from tests.cli.running import nebula
 from tests.system.upgrades.releases import RELEASES, run
 from tests.testing.storm.test_storms import SCRIPT
@@ -42,7 +42,7 @@ class TruncatedChunkTests(BackupCase):
         data = self.place.read(chunk.name)
         for at, _header in walk(data):
             self.place.write(chunk.name, data[:at])
-            failed = self.assertRaises(BackupFailed, verify_backup, self.place, unheard)
+            failed = self.assertRaises(BackupFailed, verify_backup, self.place, ignore)
             self.assertIn(f"{chunk.name} is truncated at byte {at}", str(failed))
         self.place.write(chunk.name, data)
 
@@ -53,11 +53,11 @@ class TruncatedChunkTests(BackupCase):
         first = self.back_up()
         self.write()
         second = self.back_up()
-        self.assertEqual(verify_backup(self.place, unheard), 4)
+        self.assertEqual(verify_backup(self.place, ignore), 4)
         self.assert_cuts_are_found(first)
         self.assert_cuts_are_found(second)
         self.place.write(first.name, b"")
-        missing = put_back(self.other, self.place).missing
+        missing = restore(self.other, self.place).missing
         self.assertEqual(list(missing), [f"offsets 0 to 2 of orders-0 ({first.name} is truncated at byte 0)"])
         self.assertEqual(list(records(self.other, "orders")), [(0, 3), (0, 4)])
 
@@ -71,9 +71,9 @@ class TruncatedChunkTests(BackupCase):
         at = [at for at, header in walk(data) if header.count][-1]
         self.place.write(chunk.name, data[: at + 7] + b"\x03" + data[at + 8 :])  # it was 1
         self.assertIn(
-            f"is corrupt at byte {at}", str(self.assertRaises(BackupFailed, verify_backup, self.place, unheard))
+            f"is corrupt at byte {at}", str(self.assertRaises(BackupFailed, verify_backup, self.place, ignore))
         )
-        self.assertIn("offsets 1 to ", "".join(put_back(self.other, self.place).missing))
+        self.assertIn("offsets 1 to ", "".join(restore(self.other, self.place).missing))
         self.assertEqual(list(records(self.other, "orders")), [(0, 0)])
 
     def test_chunks_of_earlier_releases(self) -> None:
@@ -92,8 +92,8 @@ class TruncatedChunkTests(BackupCase):
             self.assertRaises(Interrupted, self.back_up)
         self.write()
         self.assert_cuts_are_found(self.back_up())
-        self.assertEqual(verify_backup(self.place, unheard), 8)
-        self.assertEqual(put_back(self.other, self.place).missing, {})
+        self.assertEqual(verify_backup(self.place, ignore), 8)
+        self.assertEqual(restore(self.other, self.place).missing, [])
         self.assertEqual(records(self.other, "orders"), records(self.client, "orders"))
 
     def test_earlier_releases_read_sealed_chunks(self) -> None:

@@ -2,7 +2,7 @@
 
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
-from nebula.backup.making import thin_out
+from nebula.backup.making import prune
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.model import TopicPartition
 from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, MemoryCluster, before
@@ -33,7 +33,7 @@ class BackupTests(RetryCase):
         self.begin_retries()
         self.old.create_topic("other")
         self.assertEqual(sorted(self.back_up(["t"]).catalog.topics), ALL)
-        self.restore()
+        self.restore(notes=["was created with -t"])
         self.assertEqual((self.new.text("retry.q"), sorted(self.new.shares["q"])), ("b", [RETRIES, T0]))
         self.assertEqual(list(self.back_up(["other"], notes=["lacks topics"]).catalog.topics), ["other"])
 
@@ -61,7 +61,7 @@ class BackupTests(RetryCase):
         first = self.back_up(["t"]).catalog.made
         self.begin_retries()
         self.back_up(["t"])
-        thin_out(self.place, 1)
+        prune(self.place, 1)
         self.assertNotIn(f"catalogs/{first}.json", self.place.names())
 
 

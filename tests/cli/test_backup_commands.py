@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from unittest import mock
 
 from nebula import buckets
-from nebula.backup import checking, making, restoring, tier_recovery
+from nebula.backup import checking, making, procedures, tier_recovery
 from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import IN_BUCKET, BackupFile, place_at
@@ -84,7 +84,7 @@ class NodeCase(CommandCase):
         self.address, self.client, self.place = self.broker.bootstrap, self.broker.client(), self.folder / "kept"
         # A restore point is named by its second, so each one gets another.
         writer, times = making.BackupWriter, (datetime.now(UTC) + timedelta(seconds=n) for n in range(-30, 0))
-        self.patch(making, "BackupWriter", lambda cluster, place: writer(cluster, place, next(times)))
+        self.patch(procedures, "BackupWriter", lambda cluster, place, _now: writer(cluster, place, next(times)))
         self.client.create_topic("orders", 1)
         self.client.publish("orders", None, "first")
 
@@ -182,8 +182,8 @@ class RestoreTests(NodeCase):
         files = (path for path in self.place.rglob("*") if path.is_file())
         store.objects = {f"{IN_BUCKET}{path.relative_to(self.place)}": path.read_bytes() for path in files}
         self.patch(backup, "bucket_at", lambda *_arguments: store)
-        self.patch(tier_recovery, "include_deleted_records", lambda _place, _catalog, names: extended.extend(names))
-        self.patch(tier_recovery, "restore_plan", lambda *arguments: plan(*arguments)._replace(left_out=["a topic"]))
+        self.patch(procedures, "include_deleted_records", lambda _place, _catalog, names: extended.extend(names))
+        self.patch(procedures, "restore_plan", lambda *arguments: plan(*arguments)._replace(left_out=["a topic"]))
         self.client.delete_topic("orders")
         restore = f"backup restore {store.url}"
         for options in ("--tier-only", "--cluster a", "--with-deleted -t orders"):
@@ -221,13 +221,13 @@ class RestoreStepTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
         self.restorer = mock.Mock(notes=[], missing={}, check_topics=len, with_retries=list)
-        self.new_restorer = self.enterContext(mock.patch.object(restoring, "Restorer", return_value=self.restorer))
+        self.new_restorer = self.enterContext(mock.patch.object(procedures, "Restorer", return_value=self.restorer))
         catalog = replace(EMPTY, topics={"a": None, "b": None})
         self.plan = mock.Mock(catalog=catalog, names={"id": "b", "a": "b"}, left_out=[], notes=[], schemas=None)
         self.patch(backup, "bucket_at", lambda *_arguments: MemoryStore())
-        self.patch(tier_recovery, "restore_plan", lambda *_arguments: self.plan)
-        self.patch(tier_recovery, "include_deleted_records", lambda *_arguments: None)
-        self.enterContext(mock.patch("nebula.backup.restore_notes.restore_notes", return_value=[]))
+        self.patch(procedures, "restore_plan", lambda *_arguments: self.plan)
+        self.patch(procedures, "include_deleted_records", lambda *_arguments: None)
+        self.enterContext(mock.patch("nebula.backup.procedures.restore_notes", return_value=[]))
 
     def test_selection_of_topics(self):
         """If this failed, other topics than the named ones would be restored, or the cluster's defaults with them."""
@@ -246,5 +246,5 @@ class RestoreStepTests(FakeClusterCase):
         self.plan.configure_mock(schemas=[], left_out=["the topic c"])
         self.restorer.use_uploaded_schemas = lambda _schemas, topics: topics[1:]
         self.expect(1, "backup restore s3://events --keep-closed", "except for the topic c")
-        self.restorer.topics.assert_called_once_with([("b", "b")], mock.ANY)
+        self.restorer.fill_topics.assert_called_once_with([("b", "b")], mock.ANY)
         self.restorer.check_cluster.assert_called_once()

@@ -1,4 +1,4 @@
-"""`nebula backup`: copies of a running cluster, and their way back into one."""
+"""`nebula backup create|list|restore|check`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
 
 if TYPE_CHECKING:
+    from nebula.backup.catalog import Catalog
     from nebula.backup.places import Place
+    from nebula.backup.procedures import RestoreOptions, RestoreResult
     from nebula.backup.restoring import TopicToRestore
 
 AT = "nebula.cli.commands.backup:"
@@ -25,9 +27,7 @@ COMMANDS = {
     "restore": (AT + "restore", "Restore a whole backup, or single topics."),
     "check": (AT + "check", "Verify a backup's checksums."),
 }
-UNLIMITED = ("retention.ms=-1", "retention.bytes=-1", "nebula.retention.consumed=false")
-KEPT = 10
-"""Moments that stay unless the command says another number."""
+DEFAULT_RESTORE_POINTS = 10
 
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS, aliases={"make": "create", "ls": "list", "verify": "check"})
@@ -37,7 +37,7 @@ def backup() -> None:
 
 
 def _print_note(text: str) -> None:
-    """Clients choose the names of groups, and anybody may have written a backup."""
+    """Print to stderr with control characters escaped, because the names in a backup are untrusted input."""
     click.echo(printable(text), err=True)
 
 
@@ -58,16 +58,16 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
         return BackupBucket(bucket_at(place, keys_file, use_role))
     if keys_file or use_role:
         raise click.UsageError(f"{place} is not a bucket. Write s3://BUCKET/PREFIX, or remove the --s3 options")
-    found = place_at(place)
-    if isinstance(found, BackupFile) and found.is_cut_off():
+    store = place_at(place)
+    if isinstance(store, BackupFile) and store.is_cut_off():
         why = (
             "either a `nebula backup create` has not finished, or the file has lost its end with the newest "
             "restore points"
         )
         warn(f"{place} is truncated: {why}")
-    if isinstance(found, BackupFile) and found.corruption():
-        warn(f"{found.corruption()}, so it lacks records or a restore point")
-    return found
+    if isinstance(store, BackupFile) and store.corruption():
+        warn(f"{store.corruption()}, so it lacks records or a restore point")
+    return store
 
 
 @click.command()
@@ -83,7 +83,7 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
 @click.option(
     "--keep",
     type=click.IntRange(1),
-    default=KEPT,
+    default=DEFAULT_RESTORE_POINTS,
     show_default=True,
     help="Number of restore points to keep in a directory or bucket, for each selection of topics.",
 )
@@ -109,42 +109,28 @@ def create(
     """
     from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.making import BackupWriter, thin_out
-    from nebula.backup.restore_notes import omitted_schemas
-    from nebula.errors.client import ClientError
+    from nebula.backup.procedures import create_backup
 
     warnings: list[str] = []
-    where = _open(place, s3_keys_file, s3_role, warnings.append)
+    store = _open(place, s3_keys_file, s3_role, warnings.append)
     for warning in warnings:
         _print_warning(warning)
-    with connect(brokers) as client, where.alone():
-        cluster = ClusterAccess(client)
-        making = BackupWriter(cluster, where)
-        making.read_metadata(topics or None)
-        for note in omitted_schemas(client.topics(), topics, "backed up") if topics else ():
-            _print_note(note)  # the user has chosen that, so it is no warning for --strict
-        with progress("backing up", making.left) as on_progress:
-            making.read(on_progress)
-        thin_out(where, keep)
-        if not topics and not making.catalog.incomplete:
-            try:
-                cluster.record_backup(making.catalog.made)
-            except ClientError as failed:
-                making.notes.append(f"the cluster has not recorded this backup, so it reports an older one: {failed}")
-    for note in making.notes:
+    with connect(brokers) as client:
+        writer = create_backup(ClusterAccess(client), store, topics, keep, _print_note, partial(progress, "backing up"))
+    for note in writer.notes:
         _print_note(note)
-    catalog = making.catalog
+    catalog = writer.catalog
     text = (
         f"{place} has {format_count(len(catalog.topics), 'topic')} with {format_count(catalog.records, 'record')}, "
-        f"{making.left:,} of them new"
+        f"{writer.left:,} of them new"
     )
-    _print_note(text + ("; it refers to the tier for the uploaded ones" if making.referenced else ""))
+    _print_note(text + ("; it refers to the tier for the uploaded ones" if writer.referenced else ""))
     if catalog.incomplete:
         raise _failure(
             f"the backup has everything except {join_faults([what for _topic, what in catalog.incomplete])}. "
             "Run `nebula doctor`"
         )
-    if strict and (warnings := warnings + making.notes):
+    if strict and (warnings := warnings + writer.notes):
         raise _failure(f"the restore point is stored, but --strict accepts no warning: {join_faults(warnings)}")
 
 
@@ -157,8 +143,8 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     from nebula.backup.making import list_restore_points, readable_catalogs
     from nebula.backup.tier_references import TierListing
 
-    where = _open(place, s3_keys_file, s3_role)
-    tier = cache(partial(TierListing, where))
+    store = _open(place, s3_keys_file, s3_role)
+    tier = cache(partial(TierListing, store))
     unreadable: list[str] = []
     rows = [
         {
@@ -169,7 +155,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
             "users": None if each.users is None else len({user for user, *_rest in each.users}),
             "complete": not each.incomplete and tier(each.cluster).has_topics_of(each),
         }
-        for each in readable_catalogs(where, list_restore_points(where), unreadable)
+        for each in readable_catalogs(store, list_restore_points(store), unreadable)
     ]
     show(rows, output)
     for sentence in unreadable:
@@ -189,7 +175,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
 )
 @click.option(
     "--at",
-    "moment",
+    "restore_point",
     help="Use the newest restore point at or before this time: "
     "a value from `nebula backup list`, a date (the end of that day), a local "
     "time such as 2026-11-25T10:00:00, or an age such as 2d. Default: the newest.",
@@ -222,7 +208,7 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
 def restore(
     place: str,
     topics: tuple[str, ...],
-    moment: str | None,
+    restore_point: str | None,
     configs: tuple[str, ...],
     keep_closed: bool,
     tier_only: bool,
@@ -241,105 +227,73 @@ def restore(
     Records keep their offsets and timestamps. If the command is interrupted, rerun it. Data that is corrupt in the
     backup or rejected by the cluster is skipped and reported; the command then exits with status 1.
     """
-    from nebula.backup.checking import join_faults
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.restore_notes import restore_notes
-    from nebula.backup.restoring import Restorer
-    from nebula.backup.tier_recovery import include_deleted_records, restore_plan
+    from nebula.backup.procedures import Restore, RestoreOptions
+    from nebula.backup.restoring import TopicToRestore
     from nebula.cli.commands.topic_admin import parse_configs
 
-    where = _open(place, s3_keys_file, s3_role)
-    _check_bucket_options(place, bool(tier_only or cluster), with_deleted, moment, topics)
-    asked = [each.partition("=")[0] for each in topics]
-    plan = restore_plan(where, moment, tier_only, cluster, asked, lambda: _cluster_id(brokers))
-    catalog, is_latest, wishes = plan.catalog, moment is None, _wishes(topics, list(plan.catalog.topics), plan.names)
-    if with_deleted:
-        include_deleted_records(where, catalog, [wish.name for wish in wishes])
-    given = parse_configs((*UNLIMITED, *configs) if with_deleted else configs, click.ClickException)
-    _validate_restore(wishes if dry_run else [], given)  # a real restore skips a refused topic, and names it
-    with connect(brokers) as client:
-        restoring = Restorer(ClusterAccess(client), where, catalog, given, is_latest, with_deleted)
-        if not topics:
-            restoring.missing |= dict.fromkeys(plan.left_out)
-        wishes = restoring.with_retries(wishes)
-        if plan.schemas is not None:
-            wishes = restoring.use_uploaded_schemas(plan.schemas, wishes)
-        restoring.compare_defaults(wishes, is_whole=not topics)
-        offsets = restoring.check_topics(wishes)
-        if not keep_closed:
-            restoring.check_groups(wishes, is_whole=not topics)
-        differences = restore_notes(catalog, asked, client.cluster_id(), len(client.nodes()))
-        for note in (*differences, *plan.notes, *restoring.notes):  # now, because the rest may take hours
-            _print_note(note)
-        restoring.notes.clear()
-        source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
-        if dry_run:
-            what = f"{format_count(offsets, 'offset')} of the cluster {catalog.cluster} {source}"
-            click.echo(printable(f"would restore {what}: {join_faults(_names(wishes), ', ') or 'no topic'}"))
-            advice.print_cluster()
-            restoring.check_tier(wishes)
-        else:
-            with progress("restoring", offsets) as on_progress:
-                restoring.topics(wishes, on_progress)
-            if not keep_closed:
-                restoring.finish(wishes, is_whole=not topics)
-            restoring.check_cluster(refresh=False)
-            copied = f", {format_count(offsets, 'offset')} copied"
-            closed = ", closed to producers until a restore without --keep-closed" if keep_closed else ""
-            for line in (*restoring.notes, f"{format_count(len(wishes), 'topic')} {source}{copied}{closed}"):
-                _print_note(line)
-    _report_missing(list(restoring.missing), keep_closed, dry_run)
-
-
-def _report_missing(missing: list[str], keep_closed: bool, dry_run: bool) -> None:
-    """:raises BackupFailed: something is not restored."""
-    from nebula.backup.checking import join_faults
-
-    if missing:
-        done = "all records are restored" if keep_closed else "everything is restored and open to producers"
-        result = "the restore would lack" if dry_run else f"{done}, except for"
-        raise _failure(f"{result} {join_faults(missing)}")
-
-
-def _check_bucket_options(
-    place: str, chooses_tier: bool, with_deleted: bool, moment: str | None, topics: tuple[str, ...]
-) -> None:
-    """:raises UsageError: an option for buckets does not fit the others."""
-    if chooses_tier and (moment is not None or not is_url(place)):
+    store = _open(place, s3_keys_file, s3_role)
+    if (tier_only or cluster) and (restore_point is not None or not is_url(place)):
         raise click.UsageError("--tier-only and --cluster need the URL of a bucket, and cannot be combined with --at")
     if with_deleted and not (topics and is_url(place)):
         raise click.UsageError("--with-deleted needs the URL of a bucket, and the topics as -t NAME=NEW_NAME")
+    options = RestoreOptions(
+        topics=[TopicToRestore.parse(each) for each in topics],
+        restore_point=restore_point,
+        configs=parse_configs(configs, click.ClickException),
+        keep_closed=keep_closed,
+        tier_only=tier_only,
+        source_cluster=cluster,
+        with_deleted=with_deleted,
+        dry_run=dry_run,
+    )
+    procedure = Restore(store, options, partial(_cluster_id, brokers))
+    # A real restore skips a refused topic, and names it.
+    _validate_restore(procedure.topics if dry_run else [], options.configs)
+    with connect(brokers) as client:
+        result = procedure.run(ClusterAccess(client), _print_note, partial(progress, "restoring"))
+    _report_restore(procedure.catalog, options, result)
 
 
-def _validate_restore(wishes: list[TopicToRestore], configs: Mapping[str, str]) -> None:
+def _report_restore(catalog: Catalog, options: RestoreOptions, result: RestoreResult) -> None:
+    """Print the result. :raises BackupFailed: something is not restored."""
+    from nebula.backup.checking import join_faults
+
+    source = f"as of {catalog.made}" if catalog.made else "from tiered storage"
+    offsets = format_count(result.offsets, "offset")
+    copied = f"{format_count(len(result.topics), 'topic')} {source}, {offsets} copied"
+    if options.dry_run:
+        topics = [name if name == into else f"{name} as {into}" for name, into in result.topics]
+        listed = join_faults(topics, ", ") or "no topic"
+        click.echo(printable(f"would restore {offsets} of the cluster {catalog.cluster} {source}: {listed}"))
+        advice.print_cluster()
+        if_missing = "the restore would lack"
+    elif options.keep_closed:
+        _print_note(f"{copied}, closed to producers until a restore without --keep-closed")
+        if_missing = "all records are restored, except for"
+    else:
+        _print_note(copied)
+        if_missing = "everything is restored and open to producers, except for"
+    if result.missing:
+        raise _failure(f"{if_missing} {join_faults(result.missing)}")
+
+
+def _validate_restore(topics: list[TopicToRestore], configs: Mapping[str, str]) -> None:
     """:raises ClickException: a new name or a config is not valid."""
     from nebula.cluster.configs import BadConfig, validate_configs
     from nebula.cluster.topics import BadTopicName, validate_name
 
     try:
         validate_configs(configs)
-        for wish in wishes:
-            validate_name(wish.into)
+        for topic in topics:
+            validate_name(topic.into)
     except (BadConfig, BadTopicName) as bad:
         raise click.ClickException(printable(f"the restore would fail: {bad}")) from None
-
-
-def _names(wishes: list[TopicToRestore]) -> list[str]:
-    return [name if name == into else f"{name} as {into}" for name, into in wishes]
 
 
 def _cluster_id(brokers: BrokerList) -> str:
     with connect(brokers) as client:
         return client.cluster_id() or ""
-
-
-def _wishes(given: tuple[str, ...], every: list[str], by_id: Mapping[str, str]) -> list[TopicToRestore]:
-    from nebula.backup.restoring import TopicToRestore
-
-    pairs = [each.partition("=") for each in given]
-    return [
-        TopicToRestore(name if name in every else by_id.get(name, name), new or name) for name, _, new in pairs
-    ] or [TopicToRestore(name, name) for name in every]
 
 
 @click.command()
@@ -358,23 +312,23 @@ def check(place: str, strict: bool, s3_keys_file: str | None, s3_role: bool) -> 
     from nebula.backup.places import BackupFile
     from nebula.backup.restore_notes import inexact_copy_notes
 
-    where = _open(place, s3_keys_file, s3_role)
-    found = take_inventory(where)
+    store = _open(place, s3_keys_file, s3_role)
+    inventory = take_inventory(store)
     given_up: list[str] = []
     try:
-        with progress("checking", found.file_count, "files") as on_progress:
-            count = verify_backup(where, on_progress, found, given_up.append)
+        with progress("checking", inventory.file_count, "files") as on_progress:
+            count = verify_backup(store, on_progress, inventory, given_up.append)
             _print_note(f"{count:,} {'batch' if count == 1 else 'batches'} verified")
     finally:
         if given_up:
             _print_note(f"not in the backup: {join_faults(given_up)} ({GIVEN_UP})")
-    if found.unverified:
+    if inventory.unverified:
         why = "Below cluster level 6, the bucket does not say whether retention has deleted them"
-        _print_note(f"not verified: {join_faults(found.unverified)} are no longer in the tier. {why}")
-    newest = choose_catalog(where, None)
+        _print_note(f"not verified: {join_faults(inventory.unverified)} are no longer in the tier. {why}")
+    newest = choose_catalog(store, None)
     for note in inexact_copy_notes(newest, newest.topics):
         _print_note(note)
-    lacking = [what for _topic, what in newest.incomplete] + found.unverified
-    lacking += ["the end of the file"] if isinstance(where, BackupFile) and where.is_cut_off() else []
+    lacking = [what for _topic, what in newest.incomplete] + inventory.unverified
+    lacking += ["the end of the file"] if isinstance(store, BackupFile) and store.is_cut_off() else []
     if strict and lacking:
         raise _failure(f"the backup lacks {join_faults(lacking)}. Run `nebula backup create` again")

@@ -13,7 +13,7 @@ from nebula.cli import health
 from nebula.levels import NEWEST
 from nebula.model import TopicPartition
 from nebula.testing.processes import eventually
-from tests.backup.test_backup import back_up, put_back, records
+from tests.backup.test_backup import back_up, records, restore
 from tests.broker.mirrors.pair import Pair
 
 TIER = "gate"
@@ -82,7 +82,7 @@ class MoveTests(SynchronousTestCase):
         self.write_both_forms()
         place, copy = BackupDirectory(str(self.pair.folder / "backup")), self.pair.old.client
         back_up(self.client, place)
-        put_back(copy, place)
+        restore(copy, place)
         self.assertEqual(sorted(records(copy, "orders")), [(0, 0), (0, 3), (0, 4)])
         self.assertEqual(
             (records(copy, "orders"), copy.offsets("orders")), (records(self.client, "orders"), {0: (0, 5)})

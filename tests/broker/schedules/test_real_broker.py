@@ -17,7 +17,7 @@ from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
-from tests.backup.test_backup import back_up, put_back, unheard
+from tests.backup.test_backup import back_up, ignore, restore
 from tests.broker.mirrors.pair import Pair
 from tests.broker.schedules.test_schedules import HOUR, SCHEDULES, CopyCase, ScheduleTopicCase, folder, status, values
 from tests.cli.running import nebula
@@ -91,7 +91,11 @@ class CopyTests(CopyCase):
                     catalog = back_up(client, place, ["jobs"]).catalog
                 self.assertEqual(values(client), ["before", "during"])
                 self.assertEqual((sorted(catalog.topics), catalog.incomplete), ([SCHEDULES, "jobs"], []))
-                self.assertEqual(put_back(new.client(), place).notes, [], "nothing had to be reconciled")
+                notes = []
+                restore(new.client(), place, on_note=notes.append)
+                self.assertEqual(
+                    [note for note in notes if "created with -t" not in note], [], "nothing had to be reconciled"
+                )
                 eventually("the schedules are loaded", lambda new=new: status(new.client()).state == "running")
                 new.advance(hours=6)
                 self.assertEqual(values(new.client()), ["before", "during", "pending"])
@@ -109,17 +113,17 @@ class CopyTests(CopyCase):
             catalog = back_up(client, place).catalog
         self.assertRegex(catalog.incomplete[0][1], "may lose or repeat.*a transaction stays open in jobs-0")
 
-        wishes = [TopicToRestore(name, name) for name in ("jobs", SCHEDULES)]
+        selected = [TopicToRestore(name, name) for name in ("jobs", SCHEDULES)]
         restoring = Restorer(ClusterAccess(other), place, catalog)
-        restoring.check_topics(wishes[:1])
+        restoring.check_topics(selected[:1])
         self.assertIn(f"-t {SCHEDULES}", restoring.notes[0])
-        restoring.check_topics(wishes)
-        restoring.topics(wishes, unheard)
-        restoring.open(wishes[:1])
+        restoring.check_topics(selected)
+        restoring.fill_topics(selected, ignore)
+        restoring.open(selected[:1])
         new.advance(hours=2)
         self.assertEqual((status(other).state, status(other).due, values(other)), ("paused", 1, []))
         self.assertEqual(nebula("schedule", "reconcile", "jobs", "-b", new.bootstrap).code, 1)
-        restoring.open(wishes[1:])
+        restoring.open(selected[1:])
         new.advance(hours=1)
         self.assertEqual((status(other).state, values(other)), ("failing", []))
         self.assertIn("nebula schedule reconcile jobs", status(other).error)
