@@ -302,7 +302,9 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
 
     def _start(self, tag: str, reader: TaskReader, job: FetchedJob[Any], acknowledge: bool) -> bool:
         if not (may_start := reader.start(job)):
-            log.info("a prefetched task is skipped, because its lock was lost. It will be delivered again")
+            log.info(
+                "a prefetched task is skipped, because its lock was lost or its queue is paused. It will come again"
+            )
             self._settle(tag, JobOutcome.RETURNED)
         elif acknowledge:
             self._settle(tag, JobOutcome.FINISHED)

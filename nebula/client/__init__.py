@@ -16,7 +16,7 @@ from nebula.client.core.administration.admin import Config, Moving, PartitionInf
 from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.client.core.client import Consume, Node
-from nebula.client.core.jobs.policy import GiveUp, Retry
+from nebula.client.core.jobs.policy import GiveUp, PauseQueue, Retry
 from nebula.client.core.jobs.resending import Resent
 from nebula.client.core.producing.batches import Published
 from nebula.client.core.producing.schedules import PendingSchedule, TopicSchedules
@@ -44,6 +44,7 @@ __all__ = [
     "Node",
     "OpenTransaction",
     "PartitionInfo",
+    "PauseQueue",
     "PendingSchedule",
     "Published",
     "Quorum",

@@ -6,7 +6,7 @@ import secrets
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from nebula.client.checked_calls import as_converted, call
+from nebula.client.checked_calls import Duration, as_converted, call
 from nebula.client.core.administration.acls import Acl, AclFilter
 from nebula.client.core.administration.admin import (
     Config,
@@ -28,6 +28,7 @@ from nebula.client.core.jobs.resending import Resend, Resent
 from nebula.client.core.producing.schedules import TopicSchedules, list_schedules, schedule_key, topic_for_schedules
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.model import TopicPartition
+from nebula.wire.queue_restrictions import PAUSE_CONFIGS, RESUME_CHANGES, pause_changes
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -46,6 +47,7 @@ class Administration:
     """The admin part of `nebula.client.base.BaseClient`. A method added here appears in all three clients."""
 
     if TYPE_CHECKING:
+        _clock_ahead_ms: int
 
         @property
         def _core(self) -> Core: ...
@@ -281,6 +283,38 @@ class Administration:
         :raises nebula.errors.InvalidConfig: a config is invalid.
         """
         return await self._ask(lambda deadline: self._core.admin.alter_group_configs(name, changes, deadline), timeout)
+
+    @call
+    async def pause_group(self, name: str, duration: Duration | None = None, *, timeout: float | None = None) -> None:
+        """Let a queue start no more jobs, for a time or until `resume_group`. This replaces an earlier pause.
+
+        Running jobs finish. Waiting uses neither an attempt nor the time of `retry_for`.
+
+        :raises nebula.errors.InvalidGroup: there is no share group of this name.
+        """
+
+        async def pause(deadline: float) -> None:
+            await self._core.groups.require_queue(name, deadline)
+            now_ms = self._core.cluster.environment.wall_ms() + self._clock_ahead_ms
+            until_ms = None if duration is None else now_ms + round(as_converted(duration) * 1000)
+            await self._core.admin.alter_group_configs(name, pause_changes(until_ms), deadline)
+
+        return await self._ask(pause, timeout)
+
+    @call
+    async def resume_group(self, name: str, *, timeout: float | None = None) -> None:
+        """End a queue's pause, if it has one. Its limits stay.
+
+        :raises nebula.errors.InvalidGroup: there is no share group of this name, and no pause was set for one.
+        """
+
+        async def resume(deadline: float) -> None:
+            configs = await self._core.admin.group_configs(name, deadline)
+            if all(configs[key].default for key in PAUSE_CONFIGS if key in configs):
+                await self._core.groups.require_queue(name, deadline)
+            await self._core.admin.alter_group_configs(name, RESUME_CHANGES, deadline)
+
+        return await self._ask(resume, timeout)
 
     @call
     async def alter_topic_configs(self, name: str, changes: Mapping[str, Any], *, timeout: float | None = None) -> None:

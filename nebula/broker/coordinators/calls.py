@@ -7,11 +7,14 @@ from typing import Any, NotRequired, TypedDict
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_CALL_S, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.upkeep.retention import GroupNeedsQuery
+from nebula.cluster.shares import ShareRefused
+from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.transactions import TransactionPartition, TransactionRefused
 from nebula.levels import (
     CHECKED_MARKERS,
     NUMBERED_CALLS,
+    QUEUE_LIMITS,
     SHARE_GROUPS,
     SHARE_NOTICES,
     TRANSACTION_PARTITIONS,
@@ -99,6 +102,16 @@ def reset_share_states(
 @peer_call("share_notices", CALL_NUMBER, since=SHARE_NOTICES, timeout_s=LEADER_CALL_S)
 def notify_share_leader(kind: str, keys: Sequence[ShareKey], /) -> None:
     """Tell a partition's leader that a share state was replaced, or has dead letters to write."""
+
+
+@peer_call("allocate_queue_limits", CALL_NUMBER, ShareRefused, since=QUEUE_LIMITS, timeout_s=1.0)
+def allocate_queue_limits(group: str, node: NodeName, demand: LimitDemand, /) -> LimitGrant:
+    """Report what a node holds and wants of a queue's limits, and get its part of them."""
+
+
+@peer_call("request_queue_demand", READ_ONLY, since=QUEUE_LIMITS, timeout_s=1.0)
+def request_queue_demand(group: str, /) -> None:
+    """Have the receiver call `allocate_queue_limits` before its next tick, because its part has changed."""
 
 
 # ── the positions of groups ───────────────────────────────────────────────────────────────────────────────────────────

@@ -98,7 +98,7 @@ class LedSharePartition:
         self.volatile = volatile
         self._on_write = on_write
         self.tp = TopicIdIndex(bytes.fromhex(key.topic_id), key.partition)
-        self._queue = queue
+        self.queue = queue
         self.outcomes = outcomes
         self._catch_up = catch_up
         self.replica = replica
@@ -202,7 +202,7 @@ class LedSharePartition:
 
     def _log_changed(self) -> None:
         self.notify_available()
-        if not self._queue.waiting:  # the next fetch visits the partition in any case
+        if not self.queue.waiting:  # the next fetch visits the partition in any case
             self._unwatch()
 
     def _unwatch(self) -> None:
@@ -212,7 +212,7 @@ class LedSharePartition:
     def notify_available(self) -> None:
         """Notify the queue that more records may be available."""
         if not self.ended:
-            self._queue.notify_available(self)
+            self.queue.notify_available(self)
 
     # ── the persistent state ──────────────────────────────────────────────────────────────────────────────────────────
 
@@ -383,7 +383,9 @@ class LedSharePartition:
         """Stop serving the partition, and fail waiting callers with `code`."""
         self.ended = self.ended or code
         self._unwatch()
-        self._queue.ended(self)
+        self.queue.ended(self)
+        if self.queue.limiter is not None:
+            self.queue.limiter.forget(self)
         callers = [*(self._in_flight.callers if self._in_flight is not None else ()), *self._waiting]
         self._in_flight, self._waiting = None, []
         self._call_back(callers, code)
@@ -404,6 +406,8 @@ class LedSharePartition:
                 raise ShareRefused(errors.INVALID_REQUEST, "No leader has delivered these records.")
         if self.machine.acknowledge(member, rows, self._clock.seconds(), self.settings.for_member(may_block)):
             self.notify_available()
+        if self.queue.limiter is not None:
+            self.queue.limiter.note_settled()
 
     def release(self, member: str) -> None:
         """Release the records of a member whose session has ended."""
@@ -426,7 +430,7 @@ class LedSharePartition:
         if 0 < self.volatile.withheld_until <= now:
             self.volatile.withheld_until, expired = 0.0, True
         # A changed config can also make the partition fetchable.
-        if expired or deleted or (self.tp not in self._queue.ready and self.is_fetchable()):
+        if expired or deleted or (self.tp not in self.queue.ready and self.is_fetchable()):
             self.notify_available()
         if now - self._written_at > REWRITE_INTERVAL_S and now - self.used_at < UNUSED_S:
             machine.version += 1

@@ -8,9 +8,13 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
+from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.calls import allocate_queue_limits, request_queue_demand
 from nebula.broker.coordinators.led_share_partition import RESET_OR_DELETED, LedSharePartition, WriteDeadLetters
+from nebula.broker.coordinators.share_allocators import ShareAllocators
 from nebula.broker.coordinators.share_excerpts import ShareExcerpts
+from nebula.broker.coordinators.share_limiter import ShareLimiter
 from nebula.broker.coordinators.share_queue import ShareQueue
 from nebula.broker.coordinators.share_states import DEAD_LETTERS, REPLACED, ShareStates
 from nebula.broker.process.clock import DatedClock
@@ -24,9 +28,10 @@ from nebula.cluster.shares.acknowledgements import ShareOutcome
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.volatile import VolatileState
 from nebula.wire import errors
+from nebula.wire.queue_restrictions import IS_LIMITED, IS_PAUSED, LACKS_SLOTS, QueueRestrictions
 
 LOCK_CHECK_INTERVAL_S = 0.25
-"""Seconds between checks for expired acquisition locks."""
+"""Seconds between checks for expired acquisition locks and pauses, and between the reports of limiters."""
 MAX_IDLE_COUNTS = 10_000
 MAX_REPORTED_LIMITS = 10
 LOST_REPORTED_S = 3600.0
@@ -77,7 +82,10 @@ class LedSharePartitions:
         turns: Turns,
         write_dead_letters: WriteDeadLetters,
         memory: MemoryLimits,
+        calls: PeerCalls,
     ) -> None:
+        self._calls = calls
+        self._allocators = ShareAllocators(states, cluster, calls, self.now)
         self._memory = memory
         self.states = states
         self._write_dead_letters = write_dead_letters
@@ -102,6 +110,11 @@ class LedSharePartitions:
         self._next_check_at = 0.0
         states.on_notice = self._handle_notice
 
+    def serve_peers(self) -> None:
+        self.states.serve_peers()
+        allocate_queue_limits.serve(self._calls, self._allocators.allocate)
+        request_queue_demand.serve(self._calls, self._report_demand)
+
     def now(self) -> float:
         """Seconds on a monotonic clock."""
         return self._clock.seconds()
@@ -116,7 +129,34 @@ class LedSharePartitions:
             )
             if group in self._queues:
                 self._settings[group] = cached
+                self._set_limits(group, cached.settings.restrictions)
         return cached.settings
+
+    def _set_limits(self, group: str, limits: QueueRestrictions) -> None:
+        """Create, update or remove the limiter of a group's queue."""
+        queue = self._queues[group]
+        if limits.is_limited and not self.is_stopping:
+            if queue.limiter is None:
+                partitions = [led for key, led in self._led.items() if key.group == group and not led.ended]
+                ask = partial(self._allocators.ask, group)
+                queue.limiter = ShareLimiter(queue, partitions, ask, self._clock, self._turns.soon)
+            queue.limiter.limits = limits
+        elif queue.limiter is not None:
+            queue.limiter.close()
+            queue.limiter = None
+
+    def _limiter(self, group: str) -> ShareLimiter | None:
+        return self._queues[group].limiter if group in self._queues else None
+
+    def _report_demand(self, group: str) -> None:
+        if (limiter := self._limiter(group)) is not None:
+            limiter.report_now()
+
+    def restriction_flags(self, group: str) -> int:
+        """The field `restrictions` of a response to one of the group's members."""
+        restrictions, limiter = self.settings(group).restrictions, self._limiter(group)
+        lacks_slots = limiter is not None and limiter.grant.lacks_slots
+        return IS_PAUSED * restrictions.paused | IS_LIMITED * restrictions.is_limited | LACKS_SLOTS * lacks_slots
 
     def queue(self, group: str) -> ShareQueue:
         """A group's partitions with records, and its waiting members.
@@ -185,6 +225,8 @@ class LedSharePartitions:
     def keep_locks(self) -> None:
         """Keep the members' locks from now on, because the node is about to close their connections."""
         self.is_stopping = True
+        for group in self._queues:
+            self._set_limits(group, QueueRestrictions())
 
     def release(self, group: str, member: str) -> None:
         """Release the records of a member whose session has ended."""
@@ -216,11 +258,26 @@ class LedSharePartitions:
             for key, failed in self._failed_writes.items()
             if failed.replica.leads and now - failed.last_at < UNWRITABLE_REPORTED_S
         }
-        groups = {key.group for key in self._led}
-        self._queues = {group: queue for group, queue in self._queues.items() if group in groups or queue.waiting}
-        self._settings = {group: known for group, known in self._settings.items() if group in self._queues}
+        self._tick_queues()
         if len(self._led) < count_before:
             self._drop_unused_outcomes()
+
+    def _tick_queues(self) -> None:
+        """Drop the unused queues, end the pauses that are over, and renew the grants of limited queues."""
+        groups = {key.group for key in self._led}
+        for group, queue in list(self._queues.items()):
+            if group not in groups and not queue.waiting:
+                self._set_limits(group, QueueRestrictions())
+                self._settings.pop(group, None)
+                del self._queues[group]
+                continue
+            until_ms = self.settings(group).restrictions.paused_until_ms
+            if until_ms is not None and until_ms <= self._clock.wall_ms():
+                del self._settings[group]
+            queue.offer_withheld()
+            if queue.limiter is not None:
+                queue.limiter.tick()
+        self._allocators.drop_unused()
 
     def _drop_unused_outcomes(self) -> None:
         """Drop the counters of groups that no longer read a topic here, except for their jobs given up."""

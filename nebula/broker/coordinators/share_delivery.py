@@ -81,6 +81,8 @@ class AcquiredRecords(NamedTuple):
 
 
 NOTHING = AcquiredRecords([], [])
+WITHHELD = AcquiredRecords([], [])
+"""The partition has records, but its group is paused or at a limit. Compare with `is`."""
 
 
 def acquire_new_records(
@@ -93,6 +95,8 @@ def acquire_new_records(
     """
     machine, replica, settings = led.machine, led.replica, led.settings
     if machine is None or not led.alive or not replica.serving or not replica.keeps(machine.start):
+        return None
+    if settings.is_restricted:
         return None
     first = machine.next_undelivered(count, settings)
     committed_only = limits.read_committed or settings.committed_only
@@ -123,14 +127,32 @@ def acquire_new_records(
 
 
 def acquire_records(led: LedSharePartition, member: str, limits: FetchLimits, now: float) -> AcquiredRecords:
-    """Acquire records for a member, as far as they are available.
+    """Acquire records for a member, as far as they are available, and the group's pause and limits allow.
 
     :raises CorruptLog, OSError: the log cannot be read.
     """
     if (new := acquire_new_records(led, member, limits, limits.records, limits.nbytes, now)) is not None:
         return new
-    acquired = _acquire_from_log(led, member, limits, now)
+    acquired = (_acquire_restricted if led.settings.is_restricted else _acquire_from_log)(led, member, limits, now)
+    if acquired is WITHHELD:
+        return acquired
     return acquired._replace(batches=led.excerpts.reduce(acquired.batches, acquired.rows))
+
+
+def _acquire_restricted(led: LedSharePartition, member: str, limits: FetchLimits, now: float) -> AcquiredRecords:
+    """Acquire records of a group that is paused or limited."""
+    if not led.is_fetchable():
+        return NOTHING
+    limiter = led.queue.limiter
+    if led.settings.restrictions.paused or limiter is None or not (permits := limiter.permits(now, limits.alone)):
+        led.queue.withhold()
+        return WITHHELD
+    acquired = _acquire_from_log(led, member, limits._replace(records=min(limits.records, permits), strict=True), now)
+    if acquired.rows:
+        limiter.note_acquired(led, acquired.records)
+    elif acquired.last_attempt:
+        limiter.reserve(now)
+    return acquired
 
 
 def _acquire_from_log(led: LedSharePartition, member: str, limits: FetchLimits, now: float) -> AcquiredRecords:

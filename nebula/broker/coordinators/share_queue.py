@@ -9,6 +9,7 @@ Rules:
    It leaves only when it has neither, and its log is watched.
 2. A member that takes nothing does not keep the records from the next one.
 3. When a partition is no longer served, all members check all their partitions.
+4. A partition whose records a pause or a limit withholds keeps its place in `ready`, and wakes no member.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import NamedTuple, Protocol
 
+from nebula.broker.coordinators.share_limiter import ShareLimiter
 from nebula.broker.coordinators.share_write_batcher import StateWriteBatcher, WriteStates
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Once
@@ -71,6 +73,9 @@ class ShareQueue:
         """The waiting fetches, the least recently attempted first."""
         self.generation = 0
         """Rises whenever a partition is no longer served."""
+        self.limiter: ShareLimiter | None = None
+        """Set while the group has limits."""
+        self._is_withheld = False
         self._offers: dict[QueuedPartition, Iterator[WaitingFetch] | None] = {}
         """The changed partitions, each with the fetches that it has yet to be offered to; None before the first."""
         self._offer_soon = Once(soon, self._offer)
@@ -88,8 +93,24 @@ class ShareQueue:
     def notify_available(self, partition: QueuedPartition) -> None:
         """Note that a partition may have more for the members."""
         self.ready[partition.tp] = partition
-        if self.waiting:
+        if self.waiting and not self._is_withheld:
             self._offers[partition] = None
+            self._offer_soon()
+
+    def has_records(self) -> bool:
+        """Whether any partition may have records for a member."""
+        return bool(self.ready)
+
+    def withhold(self) -> None:
+        """Offer no records until `offer_withheld`, because no member would get any (rule 4)."""
+        self._is_withheld = True
+        self._offers.clear()
+
+    def offer_withheld(self) -> None:
+        """Offer the withheld records again."""
+        was_withheld, self._is_withheld = self._is_withheld, False
+        if was_withheld and (fetches := list(self.waiting)):
+            self._offers = {partition: iter(fetches) for partition in self.ready.values()}
             self._offer_soon()
 
     def ended(self, partition: QueuedPartition) -> None:

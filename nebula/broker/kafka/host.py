@@ -144,7 +144,7 @@ class ServiceHost:
         )
         self._idle = IdleClients(self.server.connections, settings.client_idle, reactor)
         self.transactions.serve_peers()
-        self.shares.states.serve_peers()
+        self.shares.serve_peers()
         publish_batch.serve(peers.peer_calls, self.publisher.publish_here)
 
     def _set_up_security(self, trust: NodeTrust | None, jobs: Callable[[], JobRunner]) -> None:
@@ -189,7 +189,13 @@ class ServiceHost:
         cluster.listen(self.groups)
         self.transactions = TransactionCoordinators(cluster, replicas, self.peers, clock, self.groups, self._fast_path)
         self.shares = LedSharePartitions(
-            states, cluster, clock, self.turns, lambda led, span: self.letters.write(led, span), self.memory
+            states,
+            cluster,
+            clock,
+            self.turns,
+            lambda led, span: self.letters.write(led, span),
+            self.memory,
+            self.peers.peer_calls,
         )
 
     def _produce_api(self, batches: TransactionalBatches) -> ProduceApi:

@@ -7,6 +7,7 @@ outcomes in an internal topic.
 - `partition`: the state machine: which member has acquired which records until when, and their outcomes.
 - `spans`: the states of records. `acknowledgements`: what members report. `settings`: a group's limits.
 - `records`: the records of the state's topic. `volatile`: the state that is not stored.
+- `allocation`: divides a group's limits on its rate and its running jobs among the nodes.
 
 A record's states are Kafka's:
 

@@ -172,6 +172,8 @@ class ShareFetchResponse(TypedDict, total=False):
     accepts_late: bool
     no_dead_letter_topic: bool
     probed: bool
+    restrictions: int
+    pause_end_ms: int
 
 
 class ShareAcknowledgeRequestAcknowledgementBatches(TypedDict, total=False):
@@ -233,6 +235,7 @@ class ShareAcknowledgeResponse(TypedDict, total=False):
     acquisition_lock_timeout_ms: int  # v2+
     responses: list[ShareAcknowledgeResponseResponses]
     node_endpoints: list[ShareAcknowledgeResponseNodeEndpoints]
+    restrictions: int
 
 
 class DescribeShareGroupOffsetsRequestTopics(TypedDict, total=False):

@@ -127,6 +127,8 @@ response 78 ShareFetch 0
   accepts_late bool 0+ tag 10003 0+
   no_dead_letter_topic bool 0+ tag 10004 0+
   probed bool 0+ tag 10005 0+
+  restrictions int8 0+ tag 10020 0+
+  pause_end_ms int64 0+ tag 10021 0+
 request 79 ShareAcknowledge 0 served 1-2
   group_id string null 0+
   member_id string null 0+
@@ -163,6 +165,7 @@ response 79 ShareAcknowledge 0
     host string
     port int32
     rack string null 0+
+  restrictions int8 0+ tag 10020 0+
 request 90 DescribeShareGroupOffsets 0 served 0-1
   groups []
     group_id string

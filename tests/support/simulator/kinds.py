@@ -7,6 +7,7 @@ from typing import Any
 
 from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
+from tests.support.simulator.cluster.job_limits import LimitedWorld
 from tests.support.simulator.cluster.jobs import (
     CeleryWorker,
     EarlyCeleryWorker,
@@ -102,6 +103,9 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of run": lambda seed: JobWorld(seed, RunWorker),
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
+    "paused and limited jobs": lambda seed: LimitedWorld(
+        seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
+    ),
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),

@@ -13,6 +13,7 @@ from nebula.broker.coordinators.led_share_partition import LedSharePartition
 from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_delivery import (
     NOTHING,
+    WITHHELD,
     AcquiredRecords,
     FetchLimits,
     acquire_records,
@@ -193,6 +194,8 @@ class ShareFetchAttempts:
         except (CorruptLog, NotLocal, OSError) as error:
             led.replica.read_failed(error)
             return self._refused(tp, AcknowledgementOutcome(errors.KAFKA_STORAGE_ERROR)), NOTHING
+        if given is WITHHELD:
+            return None, given
         (self._queue.taken if given.rows else self._queue.visited)(led)
         led.store_changes()  # skipped markers and aborted records no longer count as lag
         return records_row(led, given, wanted.is_worker) if given.rows else None, given
@@ -317,6 +320,10 @@ class ShareApi:
                     response["probed"] = True
             if settings.dead_letter_topic and not self.cluster.topic(settings.dead_letter_topic):
                 response["no_dead_letter_topic"] = True
+            if settings.is_restricted:
+                response["restrictions"] = self.shares.restriction_flags(member.group)
+            if settings.pause_end_ms:
+                response["pause_end_ms"] = settings.pause_end_ms
         return response
 
     def member_of(self, body: Any) -> MemberKey:
@@ -427,10 +434,13 @@ class ShareApi:
         ]
         moved = any(outcome.code in MOVED for outcome in outcomes.values())
         settings = self.shares.settings(member.group).for_member(self.share_sessions.may_block(member))
-        return {
+        response: bodies.ShareAcknowledgeResponse = {
             "error_code": 0,
             "error_message": None,
             "responses": by_topic(rows),
             "acquisition_lock_timeout_ms": round(settings.lock_s * 1000),
             "node_endpoints": self.partitions.brokers(caller) if moved else [],
         }
+        if settings.is_restricted:
+            response["restrictions"] = self.shares.restriction_flags(member.group)
+        return response

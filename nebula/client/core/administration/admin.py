@@ -26,6 +26,7 @@ from nebula.errors.client import (
 from nebula.model import TopicPartition
 from nebula.records.schedules import target_of
 from nebula.wire import errors
+from nebula.wire.queue_restrictions import PAUSED_UNTIL
 from nebula.wire.scram import HASHES, ITERATIONS, NUMBERS, is_ambiguous, salt_password
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 
 TOPIC, BROKER, GROUP = 2, 4, 32
 """Kinds of resources that have configs."""
-SET, DELETE = 0, 1
+SET, DELETE, APPEND = 0, 1, 2
 SET_FOR_GROUP = 8
 """The source of a config."""
 ENDS_S = 3.0
@@ -309,6 +310,11 @@ class TopicCalls:
         named = {"group." + key.removeprefix("group."): value for key, value in changes.items()}
         return await self.alter_configs("", named, deadline, BROKER)
 
+    async def extend_pause(self, group: str, until_ms: int, deadline: float) -> None:
+        """Pause a queue until a time, unless it is paused for longer."""
+        rows = [row | {"config_operation": APPEND} for row in config_edits({PAUSED_UNTIL: until_ms})]
+        await self._edit_configs(group, rows, deadline, GROUP)
+
     async def node_configs(self, node: int, deadline: float, group: str | None = None) -> dict[str, Config]:
         """The configs of a node, or of a group, as that node reports them.
 
@@ -386,7 +392,11 @@ class TopicCalls:
 
         :raises InvalidConfig: a name is unknown, or a value is not valid.
         """
-        rows = config_edits(changes)
+        await self._edit_configs(name, config_edits(changes), deadline, kind)
+
+    async def _edit_configs(
+        self, name: str, rows: list[bodies.IncrementalAlterConfigsRequestConfigs], deadline: float, kind: int
+    ) -> None:
         body: bodies.IncrementalAlterConfigsRequest = {
             "resources": [{"resource_type": kind, "resource_name": name, "configs": rows}],
             "validate_only": False,

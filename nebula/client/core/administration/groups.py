@@ -334,6 +334,12 @@ class GroupCalls:
                 raise
         return True
 
+    async def require_queue(self, name: str, deadline: float) -> None:
+        """:raises InvalidGroup: there is no share group of this name."""
+        if not await self._is_shared(name, deadline):
+            await self.describe(name, deadline)
+            raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")
+
     async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
         """Where a share group is in each partition, and how many records it has not settled there."""
         body: bodies.DescribeShareGroupOffsetsRequest = {"groups": [{"group_id": name, "topics": None}]}

@@ -81,6 +81,8 @@ class NextAttempt(NamedTuple):
     elapsed: float
     """Seconds from the job's first failure until the next attempt, without postponements."""
     error: str
+    pauses_queue: bool = False
+    """Whether the queue's other jobs are to wait as long."""
 
 
 class FetchedJob(Generic[PartitionT]):

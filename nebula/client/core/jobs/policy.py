@@ -51,6 +51,18 @@ class Retry(Exception):
         self.delay, self.count = float(seconds), check_flag("count", count)
 
 
+class PauseQueue(Retry):
+    """Raise this in the handler of a queue's worker to pause the whole queue for `delay` seconds, as when a service
+    responds with Retry-After. It never shortens a pause.
+
+    The job runs again afterwards, and has used neither an attempt nor the time of `retry_for`. In a consumer group or
+    a `dead_letters` block, it postpones only its own record.
+    """
+
+    def __init__(self, delay: float | timedelta) -> None:
+        super().__init__(delay, count=False)
+
+
 class GiveUp(Exception):
     """Raise this in a worker's handler, or in a `dead_letters` block, if no further attempt can succeed.
 
@@ -110,7 +122,9 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
         return NoRetry.RAISE
     if isinstance(error, Retry) and not error.count:
         history = history._replace(failing_since=None if since is None else since + error.delay)
-        return NextAttempt(RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error))
+        return NextAttempt(
+            RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error), isinstance(error, PauseQueue)
+        )
     history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
     time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
     if time_left <= 0 or history.attempts >= _max_attempts(rules, failed) or _is_final(rules, error, failed):

@@ -157,6 +157,8 @@ class LeaderSession:
         """The connection of the last request. The session and its locks end with it."""
         self.last_try = False
         """The leader has records on their last try."""
+        self.restrictions = 0
+        """The flags of `nebula.wire.queue_restrictions` in the leader's latest response."""
 
     def reset(self) -> None:
         """The leader does not know the session any more."""
@@ -209,6 +211,8 @@ class ShareFetcher:
         self.delivery_limit = 0
         """The group's share.delivery.count.limit; 0 if the brokers do not report it.
         Those count every release as a delivery."""
+        self.pause_end_ms = 0
+        """The end of the queue's latest pause, according to the latest fetch; 0 if there was none."""
         self.reset = None
         self.closed = False
         self.dead_letters = QueueDeadLetters(cluster, member, self)
@@ -354,6 +358,7 @@ class ShareFetcher:
             session.last_try = response.get("last_try", False)
         self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
         self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
+        self.pause_end_ms = response.get("pause_end_ms", 0)
         if response.get("no_dead_letter_topic"):
             self.dead_letters.check_soon()
         for topic in response["responses"]:
@@ -414,6 +419,9 @@ class ShareFetcher:
                     response["error_code"], f"group {self._group!r}: {response['error_message'] or 'rejected'}"
                 )
             session.is_new, session.epoch = not session.epoch, session.epoch % MAX_SESSION_EPOCH + 1
+            if (restrictions := response.get("restrictions", 0)) or session.restrictions:
+                session.restrictions = restrictions
+                self._note_restrictions(restrictions)
             return response
         except ClientError:
             session.reset()
@@ -424,6 +432,9 @@ class ShareFetcher:
         finally:
             session.running = None
             running.resolve(None)
+
+    def _note_restrictions(self, flags: int) -> None:
+        """Act on a leader's report of the queue's pause and limits. A loop returns its unstarted records anyway."""
 
     def _lose_session(self, leader: int) -> None:
         for each in self.positions.values():

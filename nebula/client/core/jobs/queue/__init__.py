@@ -6,4 +6,5 @@
 - `acknowledgements`: the locks of one partition, and the acknowledgement for each outcome.
 - `scheduler`: how many jobs to request from which leader; `order` does that for a strict order of topics.
 - `prefetch`: how many jobs to hold beyond those that run.
+- `pausing`: pauses the queue for a handler.
 """

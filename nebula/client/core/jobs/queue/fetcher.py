@@ -44,6 +44,7 @@ from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, C
 from nebula.errors.words import format_count
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.wire import errors
+from nebula.wire.queue_restrictions import LACKS_SLOTS
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -213,6 +214,9 @@ class JobFetcher(ShareFetcher):
             each.drop()
         super()._passed(each, error)
 
+    def _note_restrictions(self, flags: int) -> None:
+        self.receiver.restrict(flags)
+
     def _lose_session(self, leader: int) -> None:
         for each in self._locked_by(self._sessions[leader]):
             each.drop()
@@ -221,6 +225,11 @@ class JobFetcher(ShareFetcher):
 
     def fetch(self, session: JobSession, jobs: int, wait_s: float, last_tries: int) -> None:
         """Start a fetch, which carries the leader's accepted jobs."""
+        if session.restrictions & LACKS_SLOTS and wait_s and any(each.locked for each in session.positions):
+            # A waiting fetch would delay the acknowledgements that free the slots for which it waits.
+            if self._loop.now - session.fetched_at < PROBE_S and not any(each.outcomes for each in session.positions):
+                return
+            wait_s = 0.0
         session.requested, session.fetched_at = min(jobs, MAX_RECORDS_AT_ONCE), self._loop.now
         for each in session.positions:
             each.fetching = True

@@ -179,8 +179,9 @@ class RetryTopic:
         history = attempt.history.attempts, message.deliveries or 1, elapsed_ms, due_ms + added_ms
         return RetryState(*message[:4], *history, attempt.error[:MAX_ERROR_LENGTH])
 
-    def restore(self, job: QueueJob) -> RetryState | None:
-        """Give a record of this topic the form and the history of its job. None: it is not a retry."""
+    def restore(self, job: QueueJob, pause_end_ms: int) -> RetryState | None:
+        """Give a record of this topic the form and the history of its job. None: it is not a retry.
+        The time for which a due retry has waited for the end of its queue's pause does not count."""
         record = job.record
         if (state := RetryState.of(record.headers)) is None:
             return None
@@ -189,7 +190,8 @@ class RetryTopic:
         )
         counted = state.attempts + counted_deliveries(record)
         job.message = delivered(original, counted, state.deliveries + (record.deliveries or 1) - counted, True)
-        failing_since = self._loop.now - state.elapsed_ms / 1000 - self._late_s(job, state)
+        could_start_ms = max(state.due_ms, pause_end_ms)
+        failing_since = self._loop.now - (state.elapsed_ms + max(0, self.now_ms(job) - could_start_ms)) / 1000
         job.set_history(AttemptHistory(counted - 1, failing_since if state.attempts else None))
         return state
 

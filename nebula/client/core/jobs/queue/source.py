@@ -12,6 +12,8 @@ from nebula.client.core.jobs.job import (
     FINISHED,
     RUNNING,
     SETTLED,
+    TAKEN,
+    WAITING,
     AttemptHistory,
     FetchedJob,
     JobOutcome,
@@ -22,6 +24,7 @@ from nebula.client.core.jobs.policy import QueueLimits, WaitingPlace, choose_wai
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
 from nebula.client.core.jobs.queue.fetcher import JobConsumer
 from nebula.client.core.jobs.queue.order import OrderedSlots
+from nebula.client.core.jobs.queue.pausing import HandlerPause
 from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.client.core.jobs.queue.scheduler import JobScheduler, JobSlots
@@ -32,6 +35,7 @@ from nebula.client.core.producing.producer import Publisher
 from nebula.client.core.records.building import Message, counted_deliveries
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError
 from nebula.records.retries import RetryState
+from nebula.wire.queue_restrictions import IS_PAUSED
 
 QUIET_TICK_S = 2.0
 """Seconds between the checks of an idle source that has no `stop` event and no timeout to watch."""
@@ -40,6 +44,8 @@ HANDOVER_S = 0.001
 then, so one request serves all handlers. Otherwise they would stay in two groups that take turns."""
 PREFETCH_TICK_S = 0.005
 """Seconds between the checks of a source with prefetched jobs, so that it fetches more before they run out."""
+PAUSE_CHECK_S = 0.5
+"""Seconds by which a retry that waits in the worker is put off while its queue is paused."""
 MAX_WAITING = 1000
 """The failed jobs that a worker may have besides those for its handlers."""
 _OUTCOME = attrgetter("outcome")
@@ -68,8 +74,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         self.is_grouping = False
         """Whether fetches and acknowledgements wait until more jobs have finished."""
         self._handed_over_by = -math.inf
-        self._relocked: set[QueueJob] = set()
-        """The jobs that were delivered again while they were here. Another worker may have run them meanwhile."""
+        self._withdrawn: set[QueueJob] = set()
+        """The jobs that go back to the queue instead of starting: it was paused, or they were delivered again while
+        they were here, so another worker may have run them meanwhile."""
+        self._restrictions = 0
+        self._pause = HandlerPause(cluster, self.group, options.clock_ahead_ms)
         self._released: list[float] = []
         """A heap of the times at which the jobs that wait in their partitions are due."""
         self.on_delivery: Callable[[list[QueueJob]], object] | None = None
@@ -89,7 +98,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def start(self, job: QueueJob, now: float) -> bool:
         """Begin an attempt if the job's lock has lasted since its delivery."""
-        if job.state is SETTLED or job in self._relocked or not self.fetcher.is_locked(job, now):
+        if job.state is SETTLED or job in self._withdrawn or not self.fetcher.is_locked(job, now):
             return False
         job.state = RUNNING
         return True
@@ -97,9 +106,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     # Fetched jobs.
 
     def _capacity(self) -> int:
-        if self.is_grouping:
+        if self.is_grouping or (self._pause.until_ms and self._pause.remaining_s()):
             return 0
-        return self._free_handlers() + (self._window.size + self._window.expected_starts if self._window else 0)
+        if self._window is None or self._restrictions:
+            return self._free_handlers()
+        return self._free_handlers() + self._window.size + self._window.expected_starts
 
     def _free_handlers(self) -> int:
         """The handlers without a job; negative if jobs wait."""
@@ -110,17 +121,17 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         A job that comes again while it is still here, as after a change of leader, is not started twice."""
         active, identity, jobs = self.fetcher.active, position.identity, []
         wanted = len(records)
-        if self.is_stopping:
+        if self.is_stopping or (self._pause.until_ms and self._pause.remaining_s() and self.fetcher.can_return_jobs):
             wanted = 0
         elif self.options.slots is None and self.fetcher.can_return_jobs:
-            wanted = max(0, self._free_handlers() + self.options.prefetch)
+            wanted = max(0, self._free_handlers() + (0 if self._restrictions else self.options.prefetch))
         for record in records:
             if (
                 known := active.setdefault((identity, record.offset), job := FetchedJob(record, identity, None))
             ) is job:
                 jobs.append(job)
             else:
-                self._relocked.add(known)
+                self._withdrawn.add(known)
         self.slots.note_jobs()
         if self._window is not None:
             self._window.note_delivery(len(jobs) > wanted, self._loop.now)
@@ -147,13 +158,28 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def _restore(self, job: QueueJob) -> bool:
         """Restore a job from its retry. False: only other workers of the group read its topic, so it is passed on."""
         topic = self._retry_topic
-        if (state := topic.restore(job)) is None or state.topic in self.consumer.membership.topics:
+        if (
+            state := topic.restore(job, self.fetcher.pause_end_ms)
+        ) is None or state.topic in self.consumer.membership.topics:
             return True
         self.backlog.add_taken(job)
         job.move(JobState.RESCHEDULING)
         attempt = topic.pass_on(job, state)
         self._store_retry(job, attempt, state, topic.now_ms(job) + math.ceil(attempt.pause * 1000))
         return False
+
+    def restrict(self, flags: int) -> None:
+        """Observe the queue's pause and limits. With limits, no jobs are fetched ahead, because they would count as
+        running, and could start in a burst."""
+        self._restrictions = flags
+        if flags & IS_PAUSED:
+            self._withdraw_unstarted()
+
+    def _withdraw_unstarted(self) -> None:
+        if unstarted := {job for job in self.fetcher.active.values() if job.state in (WAITING, TAKEN)}:
+            self._withdrawn |= unstarted
+            self.return_untaken(unstarted)
+            self.pump_soon()
 
     def return_untaken(self, jobs: Container[QueueJob]) -> bool:
         """Return those of some jobs to the queue that nobody has taken. False: there are none."""
@@ -190,13 +216,13 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             jobs = [settled.popleft() for _ in range(len(settled))]
             for job in jobs:
                 del fetcher.active[job.partition, job.record.offset]
-            if fetcher.waiting or self._relocked:
+            if fetcher.waiting or self._withdrawn:
                 fetcher.waiting.difference_update(jobs)
-                self._relocked.difference_update(jobs)
+                self._withdrawn.difference_update(jobs)
             fetcher.settle(jobs)
             finished = countOf(map(_OUTCOME, jobs), FINISHED)
         if self._window is not None and fetcher.can_return_jobs:
-            self._window.note_finished(finished, self._loop.now)
+            self._window.note_finished(0 if self._restrictions else finished, self._loop.now)
 
     def _interrupt(self, jobs: list[QueueJob]) -> None:
         self.fetcher.settle(jobs)
@@ -205,6 +231,10 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def _reschedule(self, job: QueueJob, attempt: NextAttempt, has_retry_topic: bool = True) -> None:
         assert self.options.rules is not None
+        if attempt.pauses_queue and has_retry_topic:
+            self._pause.extend(attempt.pause)
+            if self.fetcher.can_return_jobs:
+                self._withdraw_unstarted()
         while self._released and self._released[0] <= self._loop.now:
             heappop(self._released)
         has_delivery = counted_deliveries(job.record) < self.delivery_limit
@@ -227,6 +257,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         """Finish a job once its retry is stored. If that fails, it waits in another place."""
 
         async def store(due_at: float) -> None:
+            while attempt.pauses_queue and self._pause.is_storing:  # a stop waits for this job, and so for its pause
+                await self._loop.sleep(BUSY_TICK_S)
             try:
                 await self._retry_topic.schedule(job.message, state, due_ms)
             except (CancelledByCaller, ClientClosed):
@@ -248,6 +280,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self.fetcher.pump_soon()
 
     def _resume(self, job: QueueJob) -> None:
+        if (self._restrictions & IS_PAUSED or self._pause.remaining_s()) and job.state is JobState.PAUSED:
+            if (since := job.history.failing_since) is not None:
+                job.history = job.history._replace(failing_since=since + PAUSE_CHECK_S)
+            self._resume_after(job, PAUSE_CHECK_S)
+            return
         self.fetcher.waiting.discard(job)
         if job.message.topic not in self.consumer.membership.topics:  # it could not be passed on
             self.backlog.drop(lambda each: each is job)

@@ -1,0 +1,175 @@
+"""One node's part of a queue's limits. `nebula.cluster.shares.allocation` explains slots and tokens."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from typing import Protocol
+
+from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
+
+from nebula.broker.process.clock import Clock, Timer
+from nebula.broker.process.turns import Once
+from nebula.cluster.configs import INT32_MAX
+from nebula.cluster.shares import SharePartition
+from nebula.cluster.shares.allocation import SLOT_LEASE_S, TOKEN_LIFE_S, LimitDemand, LimitGrant
+from nebula.model import NebulaError
+from nebula.wire.queue_restrictions import QueueRestrictions
+
+DEMAND_S = 0.6
+"""Seconds for which a fetch that has got no token counts as demand. Each tick attempts a waiting one again."""
+RESERVATION_S = 0.2
+"""Seconds for which the next delivery is kept for a job that must run alone. Its worker needs a second fetch for it."""
+
+
+class LimitedPartition(Protocol):
+    """A partition whose acquired records count as running jobs."""
+
+    machine: SharePartition | None
+
+
+class LimitedQueue(Protocol):
+    """The members of `ShareQueue` that its limiter uses."""
+
+    def has_records(self) -> bool: ...
+    def offer_withheld(self) -> None: ...
+
+
+class ShareLimiter:
+    """Holds a queue's slots and tokens on this node, and reports its demand. One report is in flight at a time."""
+
+    def __init__(
+        self,
+        queue: LimitedQueue,
+        partitions: Iterable[LimitedPartition],
+        ask: Callable[[LimitDemand], Deferred[LimitGrant]],
+        clock: Clock,
+        soon: Callable[[Callable[[], None]], object],
+    ) -> None:
+        self.limits = QueueRestrictions()
+        self.grant = LimitGrant()
+        """The latest grant."""
+        self._queue, self._ask, self._clock = queue, ask, clock
+        self._busy = set(partitions)
+        """The partitions that may have running jobs."""
+        self._slots = self._tokens = 0
+        self._slots_until = self._tokens_until = self._wants_tokens_until = self._reserved_until = -math.inf
+        self._peak = self._earlier_peak = 0
+        """The most slots that members could have filled since the latest tick, and before it."""
+        self._reported = LimitDemand()
+        self._is_asking = self._is_due = self._has_failed = self._is_closed = False
+        self._token_timer: Timer | None = None
+        self._report_soon = Once(soon, self._report_if_needed)
+
+    def permits(self, now: float, is_alone: bool) -> int:
+        """The number of jobs that a member may acquire now. If there are none, ask for more.
+
+        :param is_alone: whether the member can take a job that must run alone.
+        """
+        running = self._running()
+        slots = tokens = INT32_MAX
+        if self.limits.max_running_jobs is not None:
+            slots = (self._slots if now < self._slots_until else 0) - running
+        if self.limits.max_jobs_per_second is not None:
+            tokens = self._tokens if now < self._tokens_until else 0
+        self._peak = max(self._peak, running + 1, 2 * running if slots <= 0 else 0)
+        if slots > 0 and not tokens:
+            self._wants_tokens_until = now + DEMAND_S
+        self._report_soon()
+        return max(0, min(slots, tokens)) if is_alone or now >= self._reserved_until else 0
+
+    def note_acquired(self, partition: LimitedPartition, count: int) -> None:
+        self._busy.add(partition)
+        self._tokens, self._reserved_until = max(0, self._tokens - count), -math.inf
+        self._peak = max(self._peak, self._running())
+
+    def reserve(self, now: float) -> None:
+        """Keep the next delivery for a job that must run alone. Otherwise the other partitions would always get it."""
+        self._reserved_until = now + RESERVATION_S
+
+    def note_settled(self) -> None:
+        """Take note that running jobs may have ended."""
+        if self.limits.max_running_jobs is not None:
+            self._queue.offer_withheld()
+            self._report_soon()
+
+    def forget(self, partition: LimitedPartition) -> None:
+        """Stop counting the jobs of a partition that this node no longer serves."""
+        self._busy.discard(partition)
+
+    def tick(self) -> None:
+        """Renew the grant, and give up what members have not used. Call this every `REPORT_INTERVAL_S`."""
+        self._earlier_peak, self._peak = self._peak, self._running()
+        if any(self._reported) or any(self._demand(self._clock.seconds())):
+            self.report_now()
+        self._has_failed = False
+
+    def report_now(self) -> None:
+        self._is_due = True
+        self._report_soon()
+
+    def close(self) -> None:
+        """Report no more. The allocator forgets a silent node."""
+        self._is_closed = True
+        self._cancel_timer()
+
+    def _running(self) -> int:
+        counts = {each: each.machine.acquired_count for each in self._busy if each.machine is not None}
+        self._busy = {each for each, count in counts.items() if count}
+        return sum(counts.values())
+
+    def _demand(self, now: float) -> LimitDemand:
+        has_records, held, wanted = self._queue.has_records(), 0, 0
+        if self.limits.max_running_jobs is not None:
+            wanted = running = self._running()
+            if has_records or not self.grant.lacks_slots:
+                wanted = max(running, self._peak, self._earlier_peak)
+            held = max(running, min(self._slots if now < self._slots_until else 0, wanted))
+        has_slots = self.limits.max_running_jobs is None or self._slots > 0
+        keeps_tokens = has_slots and now < self._tokens_until and (has_records or not self.grant.lacks_tokens)
+        wants_tokens = has_slots and now < self._wants_tokens_until
+        return LimitDemand(held, wanted, wants_tokens, 0 if keeps_tokens else self._tokens)
+
+    def _is_urgent(self, demand: LimitDemand) -> bool:
+        """Whether this node or another could start a job sooner if the allocator knew of this demand."""
+        grant, reported = self.grant, self._reported
+        return (
+            (demand.wants_tokens and self._token_timer is None)
+            or demand.returned_tokens > 0
+            or reported.wanted_slots <= grant.slots < demand.wanted_slots
+            or (grant.lacks_slots and demand.held_slots < max(reported.held_slots, grant.slots))
+        )
+
+    def _report_if_needed(self) -> None:
+        if self._is_asking or self._has_failed or self._is_closed:
+            return
+        demand = self._demand(now := self._clock.seconds())
+        if self._is_due or self._is_urgent(demand):
+            self._cancel_timer()
+            self._reported, self._is_asking, self._is_due = demand, True, False
+            self._slots, self._tokens = min(self._slots, demand.held_slots), self._tokens - demand.returned_tokens
+            self._ask(demand).addCallbacks(self._granted, self._failed, callbackArgs=(now,))
+
+    def _granted(self, grant: LimitGrant, asked_at: float) -> None:
+        has_more = grant.tokens > 0 or grant.slots > self._slots
+        self.grant, self._is_asking = grant, False
+        self._slots, self._slots_until = grant.slots, asked_at + SLOT_LEASE_S
+        if grant.tokens:
+            self._tokens, self._tokens_until = grant.tokens, self._clock.seconds() + TOKEN_LIFE_S
+            self._wants_tokens_until = -math.inf
+        elif self._reported.wants_tokens and not self._is_closed:
+            self._token_timer = self._clock.callLater(grant.wait_s, self.report_now)
+        if has_more:
+            self._queue.offer_withheld()
+        self._report_soon()
+
+    def _failed(self, failure: Failure) -> None:
+        """Wait for the next tick, by which the queue may have an allocator again."""
+        self._is_asking, self._has_failed = False, True
+        failure.trap(NebulaError)
+
+    def _cancel_timer(self) -> None:
+        if self._token_timer is not None and self._token_timer.active():
+            self._token_timer.cancel()
+        self._token_timer = None
