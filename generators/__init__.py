@@ -21,6 +21,7 @@ def files() -> Iterator[tuple[Path, str]]:
         message_types,
         metrics_page,
         peer_calls_page,
+        problems_table,
         retries_table,
     )
 
@@ -32,4 +33,5 @@ def files() -> Iterator[tuple[Path, str]]:
     yield docs / "errors.md", errors_page.page()
     yield docs / "job-reference.md", retries_table.with_table((docs / "job-reference.md").read_text(encoding="utf-8"))
     yield docs / "metrics.md", metrics_page.page()
+    yield docs / "monitoring.md", problems_table.with_table((docs / "monitoring.md").read_text(encoding="utf-8"))
     yield docs / "node-calls.md", peer_calls_page.page()

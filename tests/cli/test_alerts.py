@@ -11,14 +11,14 @@ import sys
 import time
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from prometheus_client.parser import text_string_to_metric_families
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.services.problems import ProblemKind
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.cli.generate import alert_rules
 from nebula.cli.generate.prometheus import ALERTS
 from nebula.client import NebulaClient
@@ -250,7 +250,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n1", "rejects", 1)
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
-            kinds = set(get_args(ProblemKind)) - {"replica", "fitness", "file_system"}  # their alerts were played above
+            kinds = set(ProblemKind) - {"replica", "fitness", "file_system"}  # their alerts were played above
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             kinds.remove("lost_jobs")  # retention deletes no job
             kinds.remove("lag")  # it takes 250,000 offsets

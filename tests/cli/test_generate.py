@@ -15,7 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.monitoring.metrics import METRICS, exposed
 from nebula.cli.generate import alert_rules, dashboard, scrape_config
 from nebula.cli.generate.command import generate
-from nebula.cli.generate.prometheus import ALERTS, CRITICAL
+from nebula.cli.generate.prometheus import ALERTS
 from nebula.cli.generate.systemd import HOMES
 
 TIER = "quick"
@@ -128,7 +128,7 @@ class MonitoringTests(SynchronousTestCase):
 
     def test_every_alert(self) -> None:
         """Broken: an alert that can never fire."""
-        for _name, expression, holds, meaning in ALERTS:
+        for _name, expression, holds, _severity, meaning in ALERTS:
             self.check(expression)
             self.assertRegex(holds, r"^\d+[ms]$")
             self.assertTrue(meaning.endswith("."))
@@ -140,7 +140,7 @@ class MonitoringTests(SynchronousTestCase):
             self.assertNotRegex(
                 expression, r"\b(sum|max|min|avg|count)\b(?! by \(job, cluster\b| without \(instance\))", name
             )
-        self.assertEqual(alert_rules().count("severity: critical"), len(CRITICAL))
+        self.assertEqual(alert_rules().count("severity: critical"), sum(a.severity == "critical" for a in ALERTS))
         self.assertEqual(alert_rules().count("severity: "), len(ALERTS))
 
     def test_scrape_config(self) -> None:

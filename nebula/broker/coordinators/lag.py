@@ -35,6 +35,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.cluster.group_configs import in_effect, share_settings
 from nebula.cluster.groups.share import ShareGroup
@@ -258,13 +259,15 @@ class LagWatch:
                 f"more than {MAX_GROUP_PARTITIONS:,} offsets. Groups with members come first."
             )
             advice = "Add nodes, or delete unused groups with `nebula group delete`, which deletes their offsets."
-            yield health_problem("lag", me, text, advice)
+            yield health_problem(ProblemKind.LAG, me, text, advice)
         for leader, rounds in sorted(self._unanswered.items()):
             if rounds > MAX_UNANSWERED_ROUNDS:
                 text = (
                     f"{me} does not know the lag of its groups in the partitions of {leader}, which does not respond."
                 )
-                yield health_problem("lag", me, text, f"Check that {leader} has enough CPU time, and read its log.")
+                yield health_problem(
+                    ProblemKind.LAG, me, text, f"Check that {leader} has enough CPU time, and read its log."
+                )
 
     async def of_group(self, group: AnyGroup, assigned: Iterable[tuple[str, int]]) -> list[PartitionLag] | None:
         """Measure one group now, without its stalls; None unless all its partitions could be measured.

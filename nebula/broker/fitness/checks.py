@@ -15,8 +15,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.errors.words import MAKE_DISK_SPACE, format_count, format_duration, join_names
 from nebula.model import NodeName
 
@@ -85,9 +86,6 @@ class Storage(IntEnum):
     """They store nothing, so a partition that needs them accepts no writes."""
 
 
-ReportKind = Literal["fitness", "disk", "file_system"]
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FitnessCheck:
     """One row of the table."""
@@ -100,7 +98,7 @@ class FitnessCheck:
     """Returns a sentence about what is wrong; empty if the check passes."""
     advice: str
     """The advice for the operator."""
-    kind: ReportKind | None = "fitness"
+    kind: ProblemKind | None = ProblemKind.FITNESS
     """The kind of its health problem. None if `doctor` has a more detailed report of the condition."""
     is_unfit: bool = True
     """Whether the node fails /readyz and hands over. Otherwise it works, and the row is a warning."""
@@ -223,7 +221,7 @@ FREE_SPACE = FitnessCheck(
     name="free_space",
     finds=_free_space,
     advice=MAKE_DISK_SPACE,
-    kind="disk",
+    kind=ProblemKind.DISK,
     is_unfit=False,
     storage=Storage.UNRELIABLE,
 )
@@ -231,7 +229,7 @@ FILE_SYSTEM = FitnessCheck(
     name="file_system",
     finds=_file_system,
     advice="Unless the records are disposable, stop {node} and move its data directory to a disk.",
-    kind="file_system",
+    kind=ProblemKind.FILE_SYSTEM,
     is_unfit=False,
 )
 SYNCS = FitnessCheck(

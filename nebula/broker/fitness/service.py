@@ -20,7 +20,6 @@ from nebula.broker.fitness.checks import (
     SLOW_SYNCS,
     FitnessCheck,
     Observations,
-    ReportKind,
     Storage,
     describe_blocked,
     describe_slow,
@@ -39,6 +38,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.replicas.host import ReplicaHost
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.service import NodeService
 from nebula.model import NodeName, Position
 from nebula.raft.leader import majority_of
@@ -126,7 +126,7 @@ class NodeFitness(NodeService):
         """The reasons why this node is unfit."""
         return [text for check, text in self.failed.items() if check.is_unfit]
 
-    def faults(self) -> Iterator[tuple[ReportKind, NodeName, str, str]]:
+    def faults(self) -> Iterator[tuple[ProblemKind, NodeName, str, str]]:
         """The kind, node, finding and advice of this node's faults, even if all have them, and of peers with faulty
         links to it.
         """
@@ -134,13 +134,13 @@ class NodeFitness(NodeService):
             if check.kind is not None:
                 yield check.kind, self._me, text, self._advice(check)
         if CLIENT_PORTS not in self.failed and (blocked := self.client_ports.blocked):
-            yield "fitness", self._me, describe_blocked(self._me, blocked), self._advice(CLIENT_PORTS)
+            yield ProblemKind.FITNESS, self._me, describe_blocked(self._me, blocked), self._advice(CLIENT_PORTS)
         if SLOW_SYNCS not in self.failed and (seconds := self._slow_sync_s()):
-            yield "fitness", self._me, describe_slow(self._me, seconds), self._advice(SLOW_SYNCS)
+            yield ProblemKind.FITNESS, self._me, describe_slow(self._me, seconds), self._advice(SLOW_SYNCS)
         cuts = _peers_by_node(self._recent_cuts.links)
         for name, status in self.links.statuses.items():
             if status.link_fault and self._me in cuts.get(name, ()):
-                yield "fitness", name, status.link_fault, LINKS.advice
+                yield ProblemKind.FITNESS, name, status.link_fault, LINKS.advice
 
     def _advice(self, check: FitnessCheck) -> str:
         return check.advice.format(node=self._me)

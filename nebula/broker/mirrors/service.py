@@ -78,6 +78,7 @@ from nebula.broker.services.operations import (
     ReportAcl,
     ReportRequest,
 )
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.broker.services.service import NodeService
 from nebula.cluster.commands import EditConfigs
@@ -697,7 +698,7 @@ def _fence_problems(topics: Iterable[Topic]) -> Iterator[HealthProblem]:
     if fenced := [topic.name for topic in topics if topic.own.get(FENCED) == "true"]:
         first = min(fenced)
         problem = health_problem(
-            "mirror",
+            ProblemKind.MIRROR,
             first,
             f"These topics are fenced for the promotion of another cluster, and refuse producers: {some(fenced)}.",
             "To follow that cluster, create a mirror of it here. If it has not taken over, open each topic, as with "
@@ -715,10 +716,4 @@ def _readopt_command(mirror: SetMirror) -> str:
 
 
 def _problem(mirror: str, about: str, text: str, todo: str) -> HealthProblem:
-    return {
-        "kind": "mirror",
-        "about": about,
-        "status": "warn",
-        "text": f"Mirror {mirror}: {text.rstrip('.')}.",
-        "todo": todo,
-    }
+    return health_problem(ProblemKind.MIRROR, about, f"Mirror {mirror}: {text.rstrip('.')}.", todo)

@@ -13,12 +13,12 @@ from nebula.broker.monitoring.report_types import NodeGauges
 from nebula.broker.monitoring.types import LostPartition, StopResponse, Verdict
 from nebula.broker.monitoring.verdict import (
     NodeAssessment,
-    is_minor,
     lost_partition,
     may_stop,
     verdict,
 )
-from nebula.broker.services.problems import HealthProblem
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import HealthProblem, is_minor
 from nebula.errors.words import NEXT_UPGRADE_STEP, upgrade_in_progress
 from nebula.levels import FIRST, NEWEST, level_of
 from nebula.model import NodeName
@@ -43,7 +43,7 @@ class ClusterAssessment:
             if name in snapshot.reporting
             for each in snapshot.nodes[name].gauges.get("troubles", ())
         )
-        rejected = {each["about"]: each["todo"] for each in problems if each["kind"] == "peer"}
+        rejected = {each["about"]: each["todo"] for each in problems if each["kind"] == ProblemKind.PEER}
         return [
             self._assess_node(name)._replace(drained=name in snapshot.state.drained, if_rejected=rejected.get(name, ""))
             for name in names
@@ -104,9 +104,11 @@ class ClusterAssessment:
                 else disk_usage_problems(name, gauges["disk_free"], gauges["disk_size"])
             )
             for each in (*troubles, *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
-                if each["kind"] == "disk" and gauges["disk_full"]:
+                if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
-                text = "" if each["kind"] == "clock" else each["text"]  # each node measures a slightly different skew
+                text = (
+                    "" if each["kind"] == ProblemKind.CLOCK else each["text"]
+                )  # each node measures a slightly different skew
                 found.setdefault((each["kind"], each["about"], text), each)
         return sorted(found.values(), key=lambda each: (each["status"] != "bad", is_minor(each)))
 

@@ -31,7 +31,8 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
-from nebula.broker.services.problems import HealthProblem, ProblemKind, health_problem
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
 from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, format_count, format_duration
 from nebula.model import NodeName, Offset, TopicPartition
@@ -85,12 +86,12 @@ def disk_usage_problems(
     if used >= DISK_WARNING_RATIO or full_in_s < FULL_SOON_S:
         pace = f": at this rate it will be full in {format_duration(full_in_s)}" if full_in_s < FULL_SOON_S else ""
         text = f"The disk of {node} ({used:.0%}) is filling up{pace}."
-        yield health_problem("disk", node, text, MAKE_DISK_SPACE)
+        yield health_problem(ProblemKind.DISK, node, text, MAKE_DISK_SPACE)
 
 
 def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[HealthProblem]:
     """Yield a problem for each member that `ForeignPeers` has rejected."""
-    return (health_problem("peer", *each) for each in rejections)
+    return (health_problem(ProblemKind.PEER, *each) for each in rejections)
 
 
 def _limited(problems: Iterable[HealthProblem], node: NodeName) -> list[HealthProblem]:
@@ -242,7 +243,7 @@ class HealthChecks:
                     )
                     text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
                     advice = f"Replace {own.location} on {self._me}. No restart is needed."
-                    yield health_problem("certificate", self._me, text, advice, bad=end < now)
+                    yield health_problem(ProblemKind.CERTIFICATE, self._me, text, advice, bad=end < now)
 
     def _clocks(self) -> Iterator[HealthProblem]:
         (here, own), *others = self._clock.ahead_s().items()
@@ -255,14 +256,17 @@ class HealthChecks:
                     "which is correct."
                 )
                 advice = "Correct the wrong clock, and enable NTP. Until then, expiry is delayed by that difference."
-                yield health_problem("clock", both, text, advice)
+                yield health_problem(ProblemKind.CLOCK, both, text, advice)
             elif abs(ahead) > MAX_SKEW_S:
                 text = (
                     f"The clock of {name} is {format_duration(abs(ahead))} "
                     f"{'ahead of' if ahead > 0 else 'behind'} the others."
                 )
                 yield health_problem(
-                    "clock", name, text, f"Correct the clock of {name}, and enable NTP there. No restart is needed."
+                    ProblemKind.CLOCK,
+                    name,
+                    text,
+                    f"Correct the clock of {name}, and enable NTP there. No restart is needed.",
                 )
 
     def _restores(self) -> Iterator[HealthProblem]:
@@ -274,7 +278,10 @@ class HealthChecks:
                     f"`nebula topic delete {name}`."
                 )
                 yield health_problem(
-                    "restore", name, f"The topic {name} accepts no records until its restore is finished.", advice
+                    ProblemKind.RESTORE,
+                    name,
+                    f"The topic {name} accepts no records until its restore is finished.",
+                    advice,
                 )
 
     def _hanging_transactions(self) -> Iterator[HealthProblem]:
@@ -285,7 +292,7 @@ class HealthChecks:
                     f"read_committed consumers are blocked "
                     f"in {tp} at offset {first}."
                 )
-                yield health_problem("transaction", str(tp), text, ABORT_TRANSACTION)
+                yield health_problem(ProblemKind.TRANSACTION, str(tp), text, ABORT_TRANSACTION)
 
     def _share_states(self) -> Iterator[HealthProblem]:
         for group, failed in self._shares.unwritable_states():
@@ -294,7 +301,7 @@ class HealthChecks:
                 f"(Kafka error {failed.code}). Finished jobs can run again, and new ones wait."
             )
             advice = f"Check that __share_group_state has leaders, and read their logs and that of {self._me}."
-            yield health_problem("share_state", group, text, advice, bad=True)
+            yield health_problem(ProblemKind.SHARE_STATE, group, text, advice)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():
@@ -307,13 +314,13 @@ class HealthChecks:
                 f"Create or reconfigure the topic {led.settings.dead_letter_topic}. "
                 "To discard the dead letters instead, remove errors.deadletterqueue.topic.name from the group."
             )
-            yield health_problem("dead_letter", group, text, advice)
+            yield health_problem(ProblemKind.DEAD_LETTER, group, text, advice)
 
     def _lost_jobs(self) -> Iterator[HealthProblem]:
         for group, count in self._shares.lost_jobs():
             text = f"Share group {group} has given up {format_count(count, 'job')} on {self._me} without a dead letter."
             advice = "Set the group's errors.deadletterqueue.topic.name: to the empty name if it needs no dead letters."
-            yield {**health_problem("dead_letter", group, text, advice), "minor": True}
+            yield {**health_problem(ProblemKind.DEAD_LETTER, group, text, advice), "minor": True}
 
     def _disk(self) -> Iterator[HealthProblem]:
         (free, size), now = self._room(), self._clock.seconds()
@@ -331,7 +338,7 @@ class HealthChecks:
             text = f"The replica of {name} on {self._me} {condition}: {cause}."
             is_bad = state in ("closed", "only copy")
             yield health_problem(
-                "replica", name, text, f"Check the disk of {self._me}. {advice.format(name)}", bad=is_bad
+                ProblemKind.REPLICA, name, text, f"Check the disk of {self._me}. {advice.format(name)}", bad=is_bad
             )
 
     def full_in_s(self, since: float) -> float | None:
@@ -356,14 +363,14 @@ class HealthChecks:
                         f"`nebula group delete {quote(name)}` deletes its "
                         "offsets, and lets retention delete the records that it has not read."
                     )
-                    yield health_problem("group", name, f"The group {name} is stalled, with {text}.", advice)
+                    yield health_problem(ProblemKind.GROUP, name, f"The group {name} is stalled, with {text}.", advice)
 
     def _event_loop_stalls(self) -> Iterator[HealthProblem]:
         worst = max(self.turns.recent(), key=lambda turn: turn.seconds, default=None)
         if worst is not None and worst.seconds >= LONG_STALL_S:
             text = f"The event loop of {self._me} recently stalled for {worst.seconds:.1f} s, in {worst.doing}."
             yield health_problem(
-                "turn",
+                ProblemKind.TURN,
                 self._me,
                 text,
                 "Check that the node has enough CPU time and memory. If it has, please report this message.",

@@ -19,6 +19,7 @@ from nebula.broker.monitoring.report_types import NodeFacts, NodeGauges
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Histogram, Stalls
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.settings import ALIASES, DEPRECATED_NAMES, SETTABLE, NodeSettings
 from nebula.model import NodeName
 from nebula.platforms import own_resident_bytes
@@ -91,7 +92,7 @@ class Gauges:
         disk, turns = self._data.disk.usage(self._data.path), self._health_checks.turns.recent()
         longest = max(turns, key=lambda turn: turn.seconds, default=None)
         problems = self._health_checks.all()
-        lost_jobs = [each for each in problems if each["kind"] == "lost_jobs" or each.get("minor")]
+        lost_jobs = [each for each in problems if each["kind"] == ProblemKind.LOST_JOBS or each.get("minor")]
         return {
             "at": round(time.time(), 3),
             "ready": self._cluster.caught_up,

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from nebula.broker.monitoring.partition_health import ExpectedPartition, PartitionHealth, partitions_in_words
 from nebula.broker.monitoring.report_types import ReplicaRow
 from nebula.broker.monitoring.types import LostPartition, NodeState, StopResponse, Verdict
-from nebula.broker.services.problems import HealthProblem, VerdictStatus
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import HealthProblem, VerdictStatus, is_minor
 from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.words import (
     MAKE_DISK_SPACE,
@@ -23,13 +24,6 @@ from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
 
 MAX_NAMED = 3
-MINOR_PROBLEMS = ("group", "turn", "file_system", "lost_jobs", "lag")
-"""Problems that are shown but do not affect the verdict's status: the cluster itself works."""
-
-
-def is_minor(problem: HealthProblem) -> bool:
-    """Whether a problem leaves the verdict's status as it is."""
-    return problem.get("minor", problem["kind"] in MINOR_PROBLEMS)
 
 
 class NodeAssessment(NamedTuple):
@@ -104,7 +98,7 @@ def verdict(
     full = [node.name for node in nodes if node.disk_full]
     if lost and (not missing or len(lost) == len(offline)):
         return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
-    unfit = [each for each in problems if each["kind"] == "fitness"]
+    unfit = [each for each in problems if each["kind"] == ProblemKind.FITNESS]
     if unfit:
         under_min_isr = [each for each in (*at_min_isr, *without_redundancy) if each.spare < 0]
         return _partial_failure(unfit, [*offline, *under_min_isr], missing_text, missing_advice)
@@ -163,7 +157,7 @@ def _healthy(
             if without_redundancy
             else "The cluster can tolerate the failure of any one node."
         )
-    volatile = next((each for each in problems if each["kind"] == "file_system"), None)
+    volatile = next((each for each in problems if each["kind"] == ProblemKind.FILE_SYSTEM), None)
     if volatile is not None:
         return _verdict("ok", f"{volatile['text']} {tolerance}", volatile["todo"])
     return _verdict("ok", f"Everything works. {tolerance}", _replication_advice(nodes, without_redundancy))
@@ -192,7 +186,7 @@ def _partial_failure(
 
 def _election_advice(offline: Sequence[PartitionHealth], problems: Sequence[HealthProblem]) -> str:
     """The advice for partitions without a leader, while all nodes run."""
-    damaged = {each["about"] for each in problems if each["kind"] == "replica"}
+    damaged = {each["about"] for each in problems if each["kind"] == ProblemKind.REPLICA}
     corrupt = [each for each in offline if each.expected.name in damaged]
     if not corrupt:
         return "Wait a few seconds for an election. If this lasts, run `nebula explain PARTITION`."
@@ -246,7 +240,7 @@ def _failure_impact(without_redundancy: Sequence[PartitionHealth]) -> str:
 
 
 def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:
-    if any(each["kind"] in ("store", "tier") for each in problems):
+    if any(each["kind"] in (ProblemKind.STORE, ProblemKind.TIER) for each in problems):
         return (
             "Repair tiered storage (`nebula tier check`), or add disk space: "
             "records stay on the disks until they are uploaded."

@@ -27,7 +27,8 @@ from nebula.broker.services.operations import (
     ReportAcl,
     ReportRequest,
 )
-from nebula.broker.services.problems import HealthProblem
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.broker.services.service import NodeService
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
@@ -201,16 +202,15 @@ class Schedules(NodeService, ClusterListener):
             late_s, target, error = status["late_s"] or 0.0, scheduler.target, status["error"]
             if status["state"] != "paused" and late_s >= (FAILING_S if error else LATE_S):
                 records = format_count(scheduler.index.due, "scheduled record")
-                yield {
-                    "kind": "schedule",
-                    "about": target,
-                    "status": "warn",
-                    "text": f"{target} has {records} past due, by up to {format_duration(late_s)}"
+                yield health_problem(
+                    ProblemKind.SCHEDULE,
+                    target,
+                    f"{target} has {records} past due, by up to {format_duration(late_s)}"
                     f"{': ' if error else ''}{error.rstrip('.')}.",
-                    "todo": "They stay pending until the topic accepts them. "
+                    "They stay pending until the topic accepts them. "
                     f"`nebula schedule list {target}` shows them, and "
                     "`nebula schedule cancel` discards one.",
-                }
+                )
 
 
 def _topic_and_number(argument: str) -> tuple[str, int]:

@@ -4,35 +4,17 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
+from nebula.broker.services.problem_kinds import PROBLEM_DEFINITIONS, ProblemKind
+
 VerdictStatus = Literal["ok", "warn", "bad"]
-ProblemKind = Literal[
-    "fitness",
-    "clock",
-    "certificate",
-    "disk",
-    "restore",
-    "group",
-    "transaction",
-    "share_state",
-    "dead_letter",
-    "lost_jobs",
-    "turn",
-    "peer",
-    "store",
-    "tier",
-    "mirror",
-    "schedule",
-    "replica",
-    "file_system",
-    "lag",
-    "backlog",
-]
+KNOWN_AS_MINOR = ("group", "turn", "file_system", "lost_jobs")
+"""The kinds that 0.6.0 knows not to affect the status. Later ones tell its nodes so with the field `minor`."""
 
 
 class _ProblemFields(TypedDict):
     """The fields that every problem has."""
 
-    kind: Annotated[ProblemKind, "the health check that found the problem"]
+    kind: Annotated[str, "the [kind of problem](monitoring.md#health-problems)"]
     about: Annotated[str, "the node, topic, partition or group"]
     status: Annotated[VerdictStatus, "`bad` if the problem makes clients fail"]
     text: Annotated[str, "a description of the problem"]
@@ -42,9 +24,21 @@ class _ProblemFields(TypedDict):
 class HealthProblem(_ProblemFields, total=False):
     """A problem that needs an operator's attention."""
 
-    minor: Annotated[bool, "present and true if, unlike others of its kind, it does not affect the cluster's status"]
+    minor: Annotated[bool, "present and true if it does not affect the cluster's status, whatever its kind"]
     fence: Annotated[bool, "present and true if a promotion has left it behind, which may be intended"]
 
 
 def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:
-    return {"kind": kind, "about": about, "status": "bad" if bad else "warn", "text": text, "todo": todo}
+    """:param bad: this problem makes clients fail, although not all of its kind do."""
+    definition = PROBLEM_DEFINITIONS[kind]
+    status: VerdictStatus = "bad" if bad or definition.fails_clients else "warn"
+    problem: HealthProblem = {"kind": definition.name, "about": about, "status": status, "text": text, "todo": todo}
+    if not definition.affects_status and kind not in KNOWN_AS_MINOR:
+        problem["minor"] = True
+    return problem
+
+
+def is_minor(problem: HealthProblem) -> bool:
+    """Whether a problem leaves the cluster's status as it is. An unknown kind does not, unless the problem says so."""
+    definition = PROBLEM_DEFINITIONS.get(problem["kind"])
+    return problem.get("minor", definition is not None and not definition.affects_status)

@@ -29,6 +29,7 @@ from nebula.broker.services.operations import (
     ReportAcl,
     order_of_subject,
 )
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.broker.services.service import NodeService
 from nebula.broker.tiers.cache import ObjectCache
@@ -508,8 +509,8 @@ class Tiers(NodeService, ReplicaListener):
             )
             since = format_duration(self._clock.seconds() - outage.since)
             text = f"The object store has failed for {since} on {me}: {outage.error}. {effect}"
-            yield health_problem("store", me, text, CHECK_STORE, bad=True)
-        yield from (health_problem("tier", *problem) for problem in self.health.problems())
+            yield health_problem(ProblemKind.STORE, me, text, CHECK_STORE)
+        yield from (health_problem(ProblemKind.TIER, *problem) for problem in self.health.problems())
 
     def samples(self) -> Iterator[Sample]:
         if self._context is None:

@@ -13,6 +13,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from nebula.broker.process.counters import Sample
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.errors.words import format_count
 
@@ -83,7 +84,7 @@ class Backlogs:
             if finding := self._finding(name, size):
                 unit, purpose, todo = BACKLOGS[name]
                 text = f"{self._node} has {format_count(size, unit)} to {purpose}. {finding}"
-                yield {**health_problem("backlog", self._node, text, todo), "minor": True}
+                yield health_problem(ProblemKind.BACKLOG, self._node, text, todo)
 
     def _finding(self, name: str, size: int) -> str:
         """Describe what is wrong with a backlog; empty if nothing is."""

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from twisted.logger import Logger
 
 from nebula.broker.process.counters import Sample
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
@@ -78,4 +79,4 @@ class DeletedJobs:
                 f"Start more workers. To keep all waiting jobs, whatever their size, run `nebula topic alter "
                 f"{quote(topic)} -c nebula.retention.groups=true -c nebula.retention.group.bytes=-1`."
             )
-            yield health_problem("lost_jobs", group, text, todo)
+            yield health_problem(ProblemKind.LOST_JOBS, group, text, todo)

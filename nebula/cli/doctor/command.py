@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING, Any, get_args
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from nebula.addresses import text_of
-from nebula.broker.services.problems import ProblemKind
+from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.cli import replica_moves, report_paths
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import (
@@ -309,7 +309,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     for finding in others:
         if finding.check == "upgrade" and finding.text in first.text:
             continue
-        if finding.check in (*get_args(ProblemKind), *FAILURE_CHECKS, *LOAD_CHECKS):
+        if finding.check in (*ProblemKind, *FAILURE_CHECKS, *LOAD_CHECKS):
             if finding.status != "ok" and finding.text not in first.text:
                 named[finding.check] += 1
                 if named[finding.check] <= GROUPS:
@@ -350,7 +350,7 @@ def _findings(
         client, [node for node in report["nodes"] if node["state"] == "up" and not reasons.get(node["id"])]
     )
     yield from _groups(client, reporter_id(report) or None)
-    is_filling = any(each["kind"] == "disk" for each in report.get("troubles", ()))
+    is_filling = any(each["kind"] == ProblemKind.DISK for each in report.get("troubles", ()))
     if is_filling or any(node.get("disk_full") for node in report["nodes"]):
         yield from largest_holds(client)
     yield from failure_findings(client, reporter_id(report) or None)

@@ -17,7 +17,8 @@ from nebula.broker.monitoring.lag_history import trend
 from nebula.broker.monitoring.node_report import REPORT_CACHE_S, NodeReporter
 from nebula.broker.monitoring.node_snapshot import NodeSnapshot
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.services.problems import health_problem
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import health_problem, is_minor
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
 from nebula.cluster.groups.share import ShareGroup
@@ -63,6 +64,20 @@ class ProblemKindTests(SynchronousTestCase):
             {row[1] for row in checks.samples() if row[0] == "nebula_trouble"}, {each[:2] for each in problems}
         )
         return [" ".join(each) for each in problems]
+
+    def test_the_definition_decides_the_status(self):
+        """If this failed, a kind would have another effect than it declares, here or on a node of 0.6.0."""
+        for kind, expected in (
+            (ProblemKind.CLOCK, ("warn", False, None)),
+            (ProblemKind.STORE, ("bad", False, None)),
+            (ProblemKind.GROUP, ("warn", True, None)),
+            (ProblemKind.LAG, ("warn", True, True)),
+            (ProblemKind.BACKLOG, ("warn", True, True)),
+        ):
+            problem = health_problem(kind, "n1", "", "")
+            self.assertEqual((problem["status"], is_minor(problem), problem.get("minor")), expected)
+            self.assertIs(type(problem["kind"]), str)
+        self.assertFalse(is_minor({"kind": "of a later release"}))
 
     def test_certificates(self):
         """If this failed, a certificate would expire without a warning, or an expired one would be only that."""
@@ -118,10 +133,10 @@ class ProblemKindTests(SynchronousTestCase):
     def test_no_problem_is_omitted_silently(self):
         """If this failed, twenty warnings would hide a failure from `doctor`, or another kind from its alert."""
         warnings = [health_problem("tier", "t", "", "")] * (MAX_PROBLEMS_PER_KIND + 1)
-        late = health_problem("store", "s", "", ""), health_problem("tier", "u", "", "", bad=True)
+        late = health_problem("mirror", "s", "", ""), health_problem("tier", "u", "", "", bad=True)
         found = self.found(others=listing(listing(*warnings, *late)))
         self.assertEqual(
-            [found[0], *found[-2:]], ["tier u bad", "tier (others on n1) warn", "store (others on n1) warn"]
+            [found[0], *found[-2:]], ["tier u bad", "tier (others on n1) warn", "mirror (others on n1) warn"]
         )
 
 

@@ -6,11 +6,10 @@ They come from the headings of Kafka's documentation, and from common questions 
 from __future__ import annotations
 
 import re
-from typing import get_args
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.services.problems import ProblemKind
+from nebula.broker.services.problem_kinds import ProblemKind
 from tests.support import ROOT
 
 TIER = "quick"
@@ -178,4 +177,4 @@ class SearchTests(SynchronousTestCase):
 
     def test_health_problems(self) -> None:
         """If this failed, an operator could not look up the kind that an alert names."""
-        self.assertEqual([kind for kind in get_args(ProblemKind) if f"`{kind}`" not in prose("monitoring.md")], [])
+        self.assertEqual([kind for kind in ProblemKind if f"`{kind}`" not in prose("monitoring.md")], [])
