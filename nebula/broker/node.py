@@ -52,6 +52,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.broker.start_checks import tier_bucket
 from nebula.model import NebulaError, StartRefused
 from nebula.ports import Ports
+from nebula.records.compression import import_codecs
 
 S = TypeVar("S", bound=NodeService)
 
@@ -105,6 +106,7 @@ class NebulaNode(MultiService):
     def __init__(self, settings: NodeSettings, reactor: Any, system: System = SYSTEM) -> None:
         """`system` is the one that the node's process runs on, or a simulated one."""
         super().__init__()
+        import_codecs()
         self.settings, self.reactor, self.system, self.rng = settings, reactor, system, system.rng
         self.clock = ClusterClock(settings.node, reactor, system.monotonic, system.time)
         self.wall_ms = self.clock.wall_ms

@@ -1,7 +1,7 @@
 """The C extension, and its fallback in Python.
 
-- `src`: the C source. It has functions that check batches, fill Arrow columns and untrack tuples, and the fast path;
-  `src/fast_path.h` introduces that.
+- `src`: the C source. It has functions that check and build batches, fill Arrow columns and untrack tuples, and the
+  fast path; `src/fast_path.h` introduces that.
 - `reference`: the functions on batches in Python, for machines where nothing could be compiled.
   Their docstrings hold for both. The reference of the fast path is the node without it.
 - `boundary`: the types that cross between Python and the fast path.
@@ -17,8 +17,8 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-from nebula.model import StartRefused
-from nebula.native import builder, reference
+from nebula.model import Buffer, StartRefused
+from nebula.native import builder
 
 NOT_COMPILED = "the C extension is not compiled; run `make native`"
 
@@ -56,9 +56,20 @@ EXTENSION, REASON = _choose()
 """The C extension, or None, and the reason."""
 LANGUAGE = "Python" if EXTENSION is None else "C"
 
-follow = (EXTENSION or reference).follow
-verify = (EXTENSION or reference).verify
-remember = (EXTENSION or reference).remember
+_FUNCTIONS: Any = EXTENSION
+if EXTENSION is None:
+    from nebula.native import reference
+
+    _FUNCTIONS = reference
+follow = _FUNCTIONS.follow
+verify = _FUNCTIONS.verify
+remember = _FUNCTIONS.remember
+crc32c: Callable[[Buffer], int] = _FUNCTIONS.crc32c
+"""The checksum for the modules that the client imports. The package of that name loads 60 more modules."""
+encode_records: Callable[[tuple[Any, ...]], tuple[bytes, int] | None]
+encode_records = getattr(EXTENSION, "encode_records", lambda _records: None)
+"""`nebula.records.record.encode_records_in_python`, for tuples and bytes. The result is None for other types, and
+without the extension."""
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
 """These two fill Arrow's buffers. Without the extension they are None, and their callers do their work."""

@@ -10,6 +10,8 @@ an installation without it fails.
 
 `ziglang` also compiles for other machines: `pip wheel --config-settings target=linux-aarch64 .` makes a wheel for
 one of `TARGETS`.
+
+Every client imports this module to check the extension, so the libraries for compiling are imported late.
 """
 
 from __future__ import annotations
@@ -17,11 +19,8 @@ from __future__ import annotations
 import os
 import platform
 import shlex
-import shutil
-import subprocess
 import sys
 import sysconfig
-import tempfile
 import zlib
 from collections.abc import Iterator, Mapping
 from importlib.util import find_spec
@@ -68,6 +67,8 @@ def why_missing() -> str:
 
 def compiler_commands() -> Iterator[list[str]]:
     """The C compilers that may be there, as commands."""
+    import shutil
+
     named = [os.environ.get("CC"), sysconfig.get_config_var("CC"), "cc", "gcc", "clang"]
     for command in dict.fromkeys(filter(None, named)):
         words = shlex.split(command)
@@ -99,6 +100,10 @@ def python_headers() -> list[str]:
 
 def compile_with(compiler: list[str], to: Path, *, mac: bool = sys.platform == "darwin", optimize: bool = True) -> str:
     """Compile the extension. Return the compiler's complaint, or nothing if it worked."""
+    import shutil
+    import subprocess
+    import tempfile
+
     flags = ["-std=gnu11", "-fPIC", "-shared", "-fvisibility=hidden", "-UNDEBUG", f"-DSOURCE={source()}"]
     flags += ["-O2" if optimize else "-O0"]
     flags += ["-undefined", "dynamic_lookup"] if mac else []
@@ -119,6 +124,8 @@ def compile_with(compiler: list[str], to: Path, *, mac: bool = sys.platform == "
 
 def load_error(library: Path) -> str:
     """Load a compiled extension in a new process. Return the error, or nothing if it worked."""
+    import subprocess
+
     program = "import importlib.util as u, sys; s = u.spec_from_file_location('_native', sys.argv[1]); "
     program += "s.loader.exec_module(u.module_from_spec(s))"
     command = [sys.executable, "-I", "-S", "-c", program, str(library)]
@@ -204,6 +211,9 @@ def get_requires_for_build_editable(config: BuildConfig = None) -> list[str]:
 def missing_compiler(config: BuildConfig) -> list[str]:
     """`ziglang` if the extension cannot be compiled without it and pip can get it:
     else pip would give up the whole installation."""
+    import subprocess
+    import tempfile
+
     if config and "target" in config:
         return [ZIG]
     with tempfile.TemporaryDirectory() as folder:
@@ -226,6 +236,8 @@ def build_editable(directory: str, config: BuildConfig = None, metadata: str | N
 
 def build_wheel(directory: str, config: BuildConfig = None, metadata: str | None = None) -> str:
     """A wheel for this machine or the target in `config`; `pure_tag` says where one without the C extension fits."""
+    import tempfile
+
     from setuptools import build_meta
 
     with tempfile.TemporaryDirectory() as folder:

@@ -5,15 +5,13 @@ Codec numbers are those of a batch's attributes: 1 gzip, 2 snappy (xerial framin
 
 from __future__ import annotations
 
-import gzip
 import io
 import struct
 import zlib
 from collections.abc import Callable
-
-import cramjam
-import lz4.frame
-import zstandard
+from functools import cache
+from importlib import import_module
+from typing import Any
 
 from nebula.model import InvalidBatch
 
@@ -25,19 +23,29 @@ PIECE = 1 << 20
 allocate the requested size even if only a few bytes result.
 """
 _SIZE = struct.Struct(">i")
+_library: Callable[[str], Any] = cache(import_module)
+"""Imports a codec's library at its first use, because most clients need none."""
+
+
+def import_codecs() -> None:
+    """Import all libraries now. A node does so at its start: an import blocks, and needs a free file descriptor."""
+    for name in ("gzip", "cramjam", "lz4.frame", "zstandard"):
+        _library(name)
 
 
 def compress(codec: int, data: bytes, level: int | None = None) -> bytes:
     """Compress for storage or sending; snappy has no levels. :raises InvalidBatch: unknown codec."""
     if codec == 1:
-        return gzip.compress(data, 6 if level is None else level, mtime=0)
+        return _library("gzip").compress(data, 6 if level is None else level, mtime=0)
     if codec == 2:
-        blocks = (bytes(cramjam.snappy.compress_raw(data[i : i + BLOCK])) for i in range(0, len(data), BLOCK))
+        blocks = (
+            bytes(_library("cramjam").snappy.compress_raw(data[i : i + BLOCK])) for i in range(0, len(data), BLOCK)
+        )
         return XERIAL_HEADER + b"".join(_SIZE.pack(len(b)) + b for b in blocks)
     if codec == 3:
-        return bytes(lz4.frame.compress(data, level or 0, block_linked=False))
+        return bytes(_library("lz4.frame").compress(data, level or 0, block_linked=False))
     if codec == 4:
-        return zstandard.ZstdCompressor(3 if level is None else level).compress(data)
+        return _library("zstandard").ZstdCompressor(3 if level is None else level).compress(data)
     raise InvalidBatch(f"unknown compression codec {codec}")
 
 
@@ -63,11 +71,11 @@ def _packer(codec: int, size: int, level: int | None) -> Callable[[bytes], bytes
         gzipped = zlib.compressobj(6 if level is None else level, zlib.DEFLATED, 31)
         return lambda piece: gzipped.compress(piece) if piece else gzipped.flush()
     if codec == 3:
-        framed = lz4.frame.LZ4FrameCompressor(compression_level=level or 0, block_linked=False)
+        framed = _library("lz4.frame").LZ4FrameCompressor(compression_level=level or 0, block_linked=False)
         start = [framed.begin(size)]
         return lambda piece: (start.pop() if start else b"") + (framed.compress(piece) if piece else framed.flush())
     if codec == 4:
-        packed = zstandard.ZstdCompressor(3 if level is None else level).compressobj(size)
+        packed = _library("zstandard").ZstdCompressor(3 if level is None else level).compressobj(size)
         return lambda piece: packed.compress(piece) if piece else packed.flush()
     headed = [XERIAL_HEADER]
     return lambda piece: (headed.pop() if headed else b"") + compress(codec, piece)[len(XERIAL_HEADER) :]
@@ -85,8 +93,8 @@ def decompress(codec: int, data: bytes, limit: int) -> bytes:
         RuntimeError,
         ValueError,
         zlib.error,
-        cramjam.DecompressionError,
-        zstandard.ZstdError,
+        _library("cramjam").DecompressionError,
+        _library("zstandard").ZstdError,
     ) as e:
         raise InvalidBatch(f"the records cannot be decompressed: {e}") from e
     if len(out) > limit:
@@ -107,7 +115,7 @@ def _read(read: Callable[[int], bytes], limit: int) -> bytes:
 
 
 def _gunzip(data: bytes, limit: int) -> bytes:
-    return _read(gzip.GzipFile(fileobj=io.BytesIO(data)).read, limit)
+    return _read(_library("gzip").GzipFile(fileobj=io.BytesIO(data)).read, limit)
 
 
 def _unsnappy(data: bytes, limit: int) -> bytes:
@@ -133,11 +141,11 @@ def _unsnap_block(block: bytes, limit: int) -> bytes:
             break
     if size > limit:
         raise InvalidBatch(f"the decompressed records exceed {limit} bytes")
-    return bytes(cramjam.snappy.decompress_raw(block))
+    return bytes(_library("cramjam").snappy.decompress_raw(block))
 
 
 def _unlz4(data: bytes, limit: int) -> bytes:
-    decompressor = lz4.frame.LZ4FrameDecompressor()
+    decompressor = _library("lz4.frame").LZ4FrameDecompressor()
     rest = [data]
 
     def read(size: int) -> bytes:
@@ -150,7 +158,11 @@ def _unlz4(data: bytes, limit: int) -> bytes:
 
 
 def _unzstd(data: bytes, limit: int) -> bytes:
-    with zstandard.ZstdDecompressor(max_window_size=1 << 27).stream_reader(data, read_across_frames=True) as reader:
+    with (
+        _library("zstandard")
+        .ZstdDecompressor(max_window_size=1 << 27)
+        .stream_reader(data, read_across_frames=True) as reader
+    ):
         return _read(reader.read, limit)
 
 

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from crc32c import crc32c
-
 from nebula.model import Buffer, InvalidBatch, Offset
+from nebula.native import crc32c, encode_records
 from nebula.records.batch import (
     CODEC_MASK,
     CRC_FROM,
@@ -21,6 +20,8 @@ from nebula.records.batch import (
 from nebula.records.compression import compress, decompress
 
 HeaderPair = tuple[str, bytes | None]
+PlainRecord = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
+"""Key, value, headers, timestamp in ms."""
 NULL_LENGTH = 1
 """The varint of -1, which is the length of a null key or value."""
 MAX_RECORDS_BYTES = 64 << 20
@@ -98,8 +99,19 @@ def _one(delta: int, stamp: int, key: bytes | None, value: bytes | None, headers
     return encode_varint(len(body)) + body
 
 
+def encode_records_in_python(rows: Sequence[PlainRecord]) -> tuple[bytearray, int]:
+    """The bytes that follow a batch's header, uncompressed, and the largest timestamp."""
+    base = newest = rows[0][3] if rows else 0
+    body = bytearray()
+    for delta, (key, value, headers, timestamp) in enumerate(rows):
+        body += _one(delta, timestamp - base, key, value, headers)
+        if timestamp > newest:
+            newest = timestamp
+    return body, newest
+
+
 def build_batch(
-    records: Iterable[tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]],
+    records: Iterable[PlainRecord],
     *,
     codec: int = 0,
     producer_id: int = -1,
@@ -108,13 +120,8 @@ def build_batch(
     attributes: int = 0,
 ) -> bytearray:
     """A batch of records given as (key, value, headers, timestamp_ms), ready to be stamped."""
-    rows = list(records)
-    base = newest = rows[0][3] if rows else 0
-    body = bytearray()
-    for delta, (key, value, headers, timestamp) in enumerate(rows):
-        body += _one(delta, timestamp - base, key, value, headers)
-        if timestamp > newest:
-            newest = timestamp
+    rows = tuple(records)
+    body, newest = encode_records(rows) or encode_records_in_python(rows)
     packed = compress(codec, bytes(body)) if codec else body
     head = HEADER.pack(
         0,
@@ -124,7 +131,7 @@ def build_batch(
         0,
         attributes | codec,
         len(rows) - 1,
-        base,
+        rows[0][3] if rows else 0,
         newest,
         producer_id,
         producer_epoch,

@@ -20,7 +20,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.native import builder, reference
 from nebula.records.batch import CONTROL, CRC_FROM, HEADER_SIZE, HORIZON, LOG_APPEND_TIME, TRANSACTIONAL, stamp
 from nebula.records.control import term_marker
-from nebula.records.record import build_batch
+from nebula.records.record import build_batch, encode_records_in_python
 from tests.support.tiers import in_tier
 
 TIER = "quick"
@@ -130,3 +130,36 @@ class ChoiceTests(SynchronousTestCase):
         self.assertEqual(self.said("py"), "Python; NEBULA_NATIVE=py; (0, 5, -1, -1, 0, 0, [])")
         self.assertEqual(self.said("py", "NEBULA_KERNEL"), "Python; NEBULA_KERNEL=py; (0, 5, -1, -1, 0, 0, [])")
         self.assertEqual(self.said("C"), "nebula.model.StartRefused: NEBULA_NATIVE=C: the value must be c or py")
+
+
+class EncodingTests(SynchronousTestCase):
+    def test_records(self) -> None:
+        """If this failed, the client would store other bytes with the extension than without it."""
+        rng = random.Random(1)
+
+        def field() -> bytes | None:
+            return rng.randbytes(rng.choice((0, 1, 57, 63, 64, 8191, 8192))) if rng.random() < 0.8 else None
+
+        def record() -> Any:
+            headers = tuple((rng.choice(("", "a", "é\0☃" * 20)), field()) for _ in range(rng.choice((0, 0, 1, 3))))
+            return field(), field(), headers, rng.randrange(-1, 1 << rng.choice((1, 7, 41, 62)))
+
+        for _ in range(200):
+            rows = tuple(record() for _ in range(rng.choice((1, 2, 70))))
+            self.assertEqual(compiled_extension().encode_records(rows), encode_records_in_python(rows))
+
+    def test_other_types_are_left_to_python(self) -> None:
+        """If this failed, an unusual record would crash the process, or be stored incompletely."""
+        good = b"k", b"v", (), -2
+        headers = ([], (("a",),), (["a", b""],), ((b"a", b""),), (("\ud800", b""),), (("a", "b"),))
+        changes = [(0, "k"), (1, bytearray(1)), (3, 1.0), (3, 1 << 63), (3, (1 << 63) - 1), *((2, h) for h in headers)]
+        bad = [None, list(good), good[:3], *((*good[:at], each, *good[at + 1 :]) for at, each in changes)]
+        for rows in (None, (), [good], *((good, each) for each in bad)):
+            self.assertIsNone(compiled_extension().encode_records(rows), rows)
+
+    def test_checksum(self) -> None:
+        """If this failed, nodes would refuse the client's batches."""
+        data = memoryview(random.Random(1).randbytes(100_000))
+        for size in (*range(20), 3072, 3073, len(data)):
+            self.assertEqual(compiled_extension().crc32c(data[1:size]), crc32c(data[1:size]))
+        self.assertRaises(TypeError, compiled_extension().crc32c, "text")

@@ -155,3 +155,22 @@ void crc32c_initialize(void) {
 uint32_t crc32c(uint32_t previous, const uint8_t *data, size_t size) {
     return ~update(~previous, data, size);
 }
+
+/* From this size on, other threads run meanwhile. The package crc32c has the same threshold. */
+enum {
+    RELEASE_GIL_FROM = 32 << 10
+};
+
+PYTHON_FUNCTION(crc32c) {
+    Py_buffer data;
+    if (!check_argument_count("crc32c", nargs, 1) || PyObject_GetBuffer(args[0], &data, PyBUF_SIMPLE)) {
+        return NULL;
+    }
+    PyThreadState *thread = data.len >= RELEASE_GIL_FROM ? PyEval_SaveThread() : NULL;
+    uint32_t checksum = crc32c(0, data.buf, (size_t)data.len);
+    if (thread) {
+        PyEval_RestoreThread(thread);
+    }
+    PyBuffer_Release(&data);
+    return PyLong_FromLongLong(checksum);
+}

@@ -7,3 +7,5 @@ void crc32c_initialize(void);
 
 /* Continues the checksum `previous`, which is 0 at the beginning, over more bytes. */
 uint32_t crc32c(uint32_t previous, const uint8_t *data, size_t size);
+
+PYTHON_FUNCTION(crc32c);

@@ -4,6 +4,7 @@
 #include "fast_path.h"
 #include "murmur2.h"
 #include "producers.h"
+#include "records.h"
 #include "tuples.h"
 
 #define METHOD(name) {#name, (PyCFunction)(void *)py_##name, METH_FASTCALL, NULL}
@@ -33,6 +34,8 @@ static PyMethodDef methods[] = {
     METHOD(release),
     METHOD(simulate),
     METHOD(murmur2),
+    METHOD(crc32c),
+    METHOD(encode_records),
     METHOD(verify),
     METHOD(untrack_tuples),
     METHOD(deferred_entries),

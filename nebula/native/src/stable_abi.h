@@ -68,6 +68,7 @@ typedef struct PyThreadState PyThreadState;
 #define Py_mod_exec 2
 #define PyBUF_SIMPLE 0
 #define Py_TPFLAGS_HAVE_GC (1UL << 14)
+#define Py_TPFLAGS_LONG_SUBCLASS (1UL << 24)
 #define Py_TPFLAGS_TUPLE_SUBCLASS (1UL << 26)
 #define PyModuleDef_HEAD_INIT {{1, NULL}, NULL, 0, NULL}
 #define PyMODINIT_FUNC __attribute__((visibility("default"))) PyObject *
@@ -77,6 +78,7 @@ typedef struct PyThreadState PyThreadState;
 #define WORDS(count) ((count) * sizeof(void *))
 _Static_assert(METH_FASTCALL == 0x80 && Py_mod_exec == 2 && PyBUF_SIMPLE == 0, "constants");
 _Static_assert(Py_TPFLAGS_HAVE_GC == 1UL << 14 && Py_TPFLAGS_TUPLE_SUBCLASS == 1UL << 26, "type flags");
+_Static_assert(Py_TPFLAGS_LONG_SUBCLASS == 1UL << 24, "type flags");
 _Static_assert(offsetof(PyObject, ob_type) == WORDS(1) && sizeof(PyObject) == WORDS(2), "PyObject");
 _Static_assert(offsetof(Py_buffer, buf) == 0 && offsetof(Py_buffer, len) == WORDS(2), "Py_buffer");
 _Static_assert(sizeof(Py_buffer) == WORDS(9) + 2 * sizeof(int), "Py_buffer");
@@ -108,6 +110,7 @@ extern int PyObject_GC_IsTracked(PyObject *);
 extern void PyObject_GC_UnTrack(void *);
 extern unsigned long PyType_GetFlags(PyTypeObject *);
 extern PyObject *PyUnicode_InternFromString(const char *);
+extern const char *PyUnicode_AsUTF8AndSize(PyObject *, Py_ssize_t *);
 extern PyObject *PyObject_CallFunction(PyObject *, const char *, ...);
 extern PyObject *PyObject_CallMethod(PyObject *, const char *, const char *, ...);
 extern PyObject *PyIter_Next(PyObject *);
@@ -138,5 +141,6 @@ extern unsigned long PyThread_start_new_thread(void (*)(void *), void *);
 extern PyThreadState *PyEval_SaveThread(void);
 extern void PyEval_RestoreThread(PyThreadState *);
 extern PyObject *PyErr_Occurred(void);
+extern void PyErr_Clear(void);
 extern PyObject *PyErr_Format(PyObject *, const char *, ...);
 extern PyObject *PyErr_SetFromErrno(PyObject *);

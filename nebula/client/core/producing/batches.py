@@ -8,10 +8,11 @@ from typing import Any, Protocol, TypedDict
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.loop import NEVER, Loop, Promise
-from nebula.client.core.records.building import Message, PlainRecord, build, encoded, headers_of, size_of
+from nebula.client.core.records.building import Message, build, encoded, headers_of, size_of
 from nebula.client.core.values import LAST_TIME, RECENT_SECONDS, KeptTime, check_integer, check_text, time_ms
 from nebula.errors.client import ClientError, InvalidArgument, InvalidRecord, RecordTooLarge
 from nebula.model import TopicPartition
+from nebula.records.record import PlainRecord
 
 
 @fields_in_help

@@ -1,5 +1,5 @@
-"""Builds and reads batches of records, with aiokafka's compiled code if it is installed,
-otherwise with Nebula's own."""
+"""Builds and reads batches of records. If aiokafka is installed, its compiled code reads them, and builds them where
+Nebula's C extension is missing."""
 
 from __future__ import annotations
 
@@ -11,21 +11,20 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Protocol, TypeVar, overload
 from uuid import UUID
 
+from nebula import native
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.serialization.instances import instance_of, parsed_json
 from nebula.client.serialization.models import has_fields, json_bytes
 from nebula.errors.client import InvalidRecord, UndecodableRecord
 from nebula.model import TopicPartition
 from nebula.records.batch import CONTROL, TRANSACTIONAL, Header, walk
-from nebula.records.record import HeaderPair, add_records, build_batch, compress_batch, read_records
+from nebula.records.record import HeaderPair, PlainRecord, add_records, build_batch, compress_batch, read_records
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
 T = TypeVar("T")
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-PlainRecord = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
-"""Key, value, headers, timestamp in ms."""
 PER_RECORD = 12
 """About how many bytes a record has beside key, value and headers."""
 PER_HEADER = 4
@@ -263,7 +262,7 @@ def build(
 ) -> bytearray:
     """An encoded batch. `producer` is the producer's id, epoch and first sequence number,
     each -1 without idempotence."""
-    builder = _compiled() if len(rows) >= FAST_FROM else None
+    builder = _compiled() if native.EXTENSION is None and len(rows) >= FAST_FROM else None
     if builder is None:
         pid, epoch, sequence = producer
         marks = TRANSACTIONAL if transactional else 0
