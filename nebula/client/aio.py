@@ -72,6 +72,7 @@ class AsyncioSession(ClientSession):
     """A client core on its own thread, which asyncio tasks await."""
 
     blocks = False
+    publish_one = ClientHost.publish_one  # type: ignore[assignment]
     published = ClientHost.published  # type: ignore[assignment]
 
     async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:

@@ -234,7 +234,7 @@ class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, Block
             if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
                 host.schedule(core.producer.spoil, wrong)
             raise
-        return host.published(partial(core.publisher.one, topic, row), _patience(timeout))
+        return host.publish_one(topic, row, _patience(timeout))
 
     @call
     @checks_itself

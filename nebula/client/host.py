@@ -7,13 +7,14 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.loop import Promise
-from nebula.client.core.producing.batches import Target
+from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientError, NoSuchTopic
 
@@ -112,6 +113,10 @@ class ClientHost(ABC):
     def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> Awaitable[T]:
         """Wait for published records to be acknowledged. `begin` receives the core's timeout in seconds."""
         return self.ask(lambda: begin(timeout), MAX_TIMEOUT_S, nothing)
+
+    def publish_one(self, topic: str, row: Outgoing, timeout: float | None) -> Awaitable[Published]:
+        """Publish a record, and wait for its acknowledgement."""
+        return self.published(partial(self.core.publisher.one, topic, row), timeout)
 
     def now(self) -> float:
         """The time on the core's clock. Unlike `Loop.now`, it is current even after the process has stalled."""

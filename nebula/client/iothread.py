@@ -5,6 +5,7 @@ It needs no reactor, so these clients work in any program: a script, a thread po
 
 A waiting caller never runs the core itself, although that would save two thread switches per call. Ctrl-C and signal
 handlers, such as Celery's time limits, raise exceptions between any two statements, which would corrupt its state.
+A caller may borrow a socket instead (`nebula.client.lent_socket`).
 """
 
 from __future__ import annotations
@@ -64,7 +65,8 @@ class IOThread:
         self._tls = tls
         self.secure = tls is not None
         self._on_start = on_start
-        self._calls: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+        self.calls: deque[tuple[Callable[..., object], tuple[Any, ...]]] = deque()
+        """The submitted calls, with their arguments. Each is removed only after it has run."""
         self._awake: socket.socket
         self._waker: socket.socket
         self.read_buffer: memoryview
@@ -76,7 +78,7 @@ class IOThread:
         self._stopping = self._ended = self._started = self._forked = False
         self._starting = threading.RLock()
         self._thread = threading.Thread(target=self._run, name="nebula-client", daemon=True)
-        self._ident: int | None = None
+        self.ident: int | None = None
         """The thread's identifier while it runs. Another thread may get the same one later."""
 
     def _start(self) -> None:
@@ -125,7 +127,7 @@ class IOThread:
             raise MadeBeforeFork()
         if self._stopping and not self._started:
             return False
-        self._calls.append((call, args))
+        self.calls.append((call, args))
         if not self._started:
             self._start()
         if self._sleeping:
@@ -144,7 +146,7 @@ class IOThread:
 
         :raises GaveUp: it has not settled it. :raises ClientClosed: the client was closed.
         """
-        if threading.get_ident() == self._ident:
+        if threading.get_ident() == self.ident:
             raise RuntimeError("a blocking call from the client's own thread would deadlock")
         done = threading.Lock()
         done.acquire()
@@ -182,7 +184,7 @@ class IOThread:
         with the parent, so nothing may be taken out of it. Returns the calls that were submitted and had not run yet;
         the parent runs them.
         """
-        self._forked, self._ident = True, None
+        self._forked, self.ident = True, None
         if self._started and (keys := self.selector.get_map()) is not None:  # None once the thread has ended
             for key in list(keys.values()):
                 key.fileobj.close()  # type: ignore[union-attr]  # all are sockets
@@ -190,7 +192,7 @@ class IOThread:
                 lent.close()
             self._waker.close()
             self.selector.close()
-        return list(self._calls)
+        return list(self.calls)
 
     # The thread itself.
 
@@ -206,21 +208,21 @@ class IOThread:
         self.loop.add_call(promise, lambda _settled: self._wakeups.append(wake))
 
     def _run(self) -> None:
-        self._ident = threading.get_ident()
+        self.ident = threading.get_ident()
         try:
-            while not self._stopping or self._calls:
+            while not self._stopping or self.calls:
                 self._turn()
             self._ended = True
-            self._calls.append((self.loop.stop, ()))  # after the calls that were submitted before `_ended` was set
+            self.calls.append((self.loop.stop, ()))  # after the calls that were submitted before `_ended` was set
             self._turn()
         finally:
-            self._ended, self._ident = True, None
+            self._ended, self.ident = True, None
             self.selector.close()
             self._awake.close()
             self._waker.close()
 
     def _turn(self) -> None:
-        loop, calls = self.loop, self._calls
+        loop, calls = self.loop, self.calls
         self._sleeping = True
         due = loop.next_time()
         wait = MAX_SLEEP_S if due is None else due - time.monotonic()
@@ -237,8 +239,11 @@ class IOThread:
                 count = len(calls)
                 while count:
                     count -= 1
-                    call, args = calls.popleft()
-                    call(*args)
+                    call, args = calls[0]
+                    try:
+                        call(*args)
+                    finally:
+                        calls.popleft()
                 loop.run(time.monotonic())
                 if is_woken:  # only now, so that it does not delay the requests
                     self._awake.recv(256)

@@ -19,7 +19,9 @@ from nebula.client.checked_calls import at_once
 from nebula.client.core.client import Core
 from nebula.client.core.connections.network import Address
 from nebula.client.core.loop import Promise
+from nebula.client.core.producing.batches import Outgoing, Published
 from nebula.client.core.settings import Settings
+from nebula.client.direct_publish import MAX_WAIT_MS, DirectPublisher
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.client.host import ClientHost, FutureTarget
 from nebula.client.iothread import GaveUp, IOThread
@@ -54,6 +56,7 @@ class ClientSession(ClientHost):
         self._forked = False
         self._unheard: list[BaseException] = []
         self._outcomes = FutureOutcomes(self.core.loop, self.unheard, self.claim)
+        self._direct = DirectPublisher(self.core, self.thread)
         self._successor: ClientSession | None = None
         self._succession = threading.Lock()
         finish_when_stopped()  # a web server's threads cannot ask for it, and its main thread makes no call
@@ -90,13 +93,26 @@ class ClientSession(ClientHost):
     async def ask(self, begin: Callable[[], Promise[T]], patience: float, unwanted: Callable[[T], object]) -> T:
         return self.thread.wait(begin, patience + GRACE, lambda promise: promise.abandon(unwanted))
 
-    async def published(self, begin: Callable[[float | None], Promise[T]], timeout: float | None) -> T:
+    async def publish_one(self, topic: str, row: Outgoing, timeout: float | None) -> Published:
+        if timeout is not None and timeout <= MAX_WAIT_MS / 1000:
+            return await ClientHost.publish_one(self, topic, row, timeout)
+        began = time.monotonic()
+        outcome = self._direct.publish(topic, row)
+        return (
+            outcome if isinstance(outcome, dict) else await self.published(outcome, timeout, time.monotonic() - began)
+        )
+
+    async def published(
+        self, begin: Callable[[float | None], Promise[T]], timeout: float | None, elapsed: float = 0.0
+    ) -> T:
         """Wait for a result, timed by the calling thread.
         On a timeout or Ctrl-C, the core reports whether the records were sent."""
         patience = self.core.settings.delivery_timeout + GRACE if timeout is None else timeout
         give_up = self.core.publisher.give_up
         try:
-            return self.thread.wait(lambda: begin(None), patience, lambda left: left.done or give_up(left, patience))
+            return self.thread.wait(
+                lambda: begin(None), patience - elapsed, lambda left: left.done or give_up(left, patience)
+            )
         except GaveUp as late:
             raise DeliveryUnknown(f"no acknowledgement within {patience:g} s") from late
 
@@ -135,6 +151,7 @@ class ClientSession(ClientHost):
         """
         self._forked, self._succession = True, threading.Lock()
         calls, core = self.thread.leave_to_parent(), self.core
+        core.producer.lease = None  # ending it would shut down a connection of the parent
         if between_turns and not core.cluster.closed:
             core.producer.close(MadeBeforeFork("the parent process publishes the record, and receives the result"))
             for call, args in calls:

@@ -8,7 +8,7 @@ from collections import Counter
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client import NebulaClient, aio
+from nebula.client import NebulaClient, aio, direct_publish
 from nebula.client.core.loop import Alarm, Loop
 from tests.client.server import Server
 from tests.client.test_deferred import Memory
@@ -47,8 +47,19 @@ class PublishCostTests(SynchronousTestCase):
         self.assertLess(calls["Loop.at"], PUBLISHES / 2, "a publish sets no timer")
         self.assertLess(calls.total() / PUBLISHES, max_calls, calls)
 
-    def test_blocking(self):
+    def test_direct(self):
         """If this failed, a program that waits for each record would have become slower."""
+        self.patch(direct_publish, "MAX_WAIT_MS", 20_000)
+        with NebulaClient(self.server()) as client:
+            for _ in range(2):
+                self.calls.clear()
+                for _ in range(PUBLISHES):
+                    client.publish("stars", None, b"v")
+            self.assertLess(self.calls.total() / PUBLISHES, 30, self.calls)
+
+    def test_blocking(self):
+        """If this failed, threads that publish at the same time would have become slower."""
+        self.patch(direct_publish, "LONE_PUBLISHES", sys.maxsize)
         with NebulaClient(self.server()) as client:
             client.publish("stars", None, b"first")
             self.calls.clear()

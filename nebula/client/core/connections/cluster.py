@@ -138,6 +138,10 @@ class Cluster:
             found.ready.then(partial(self._tried, found))
         return found
 
+    def connections(self, purpose: str) -> list[Connection]:
+        """The existing connections for one purpose."""
+        return [each for key, each in self._connections.items() if key[1] == purpose]
+
     def name_process(self, host: str, process: int) -> None:
         """Members whose program has chosen no client id say where they run.
         Other requests keep the id, for quotas go by it."""

@@ -1,6 +1,7 @@
 """Publishing records.
 
-- `producer`: routes records to partitions.
+- `producer`: accepts records, and settles them.
+- `routes`: the partition of each record.
 - `batches`: the batches that wait to be sent or acknowledged.
 - `sender`: the Produce requests.
 - `transactions`: the client's transactions.

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
-from nebula.client.core.connections.cluster import Cluster, KnownTopic, error_without_remedy
-from nebula.client.core.connections.network import Environment
+from nebula.client.core.connections.cluster import Cluster, error_without_remedy
+from nebula.client.core.connections.connection import Connection
 from nebula.client.core.loop import NEVER, Alarm, Loop, Promise
 from nebula.client.core.producing.batches import (
     Outgoing,
@@ -24,6 +24,7 @@ from nebula.client.core.producing.batches import (
     outgoing_rows,
     topic_name,
 )
+from nebula.client.core.producing.routes import Routes
 from nebula.client.core.producing.schedules import find_schedule_topic, is_schedule
 from nebula.client.core.producing.sender import Sender
 from nebula.client.core.producing.transactions import ClientTransactions
@@ -39,9 +40,17 @@ from nebula.errors.client import (
     TimedOut,
 )
 from nebula.errors.words import format_count
-from nebula.model import TopicPartition
 from nebula.records.partitioner import partition_of
 from nebula.records.schedules import target_of
+
+
+class SendingLease(Protocol):
+    """The right of other threads to send in the place of an idle producer; see `nebula.client.producer_lease`."""
+
+    @property
+    def is_claimed(self) -> bool: ...
+    def recall(self) -> Promise[None]: ...
+    def end(self) -> None: ...
 
 
 class Producer:
@@ -56,13 +65,14 @@ class Producer:
         self._cluster = cluster
         self._loop = cluster.loop
         self._settings = settings
-        self._routes = Routes(cluster.environment)
+        self.routes = Routes(cluster.environment)
         self._busy: dict[PartitionQueue, None] = {}
         """The non-empty partition queues, in the order in which they got batches.
         The next `_pump` removes idle ones."""
         self._unrouted: dict[str, list[UnroutedRecord]] = {}
         """Records of topics whose partitions are not known yet, in order."""
-        self._held = 0
+        self.held = 0
+        """Bytes of records that are not acknowledged yet."""
         self._room: deque[tuple[int, Promise[None]]] = deque()
         self._flushes: list[Promise[None]] = []
         self._alarm = Alarm(cluster.loop, self.pump_soon)
@@ -72,7 +82,8 @@ class Producer:
         self._sender = Sender(cluster, self, self.transactions)
         self.closed: ClientError | None = None
         """Why no record is accepted any more."""
-        cluster.on_metadata.append(self.pump_soon)
+        self.lease: SendingLease | None = None
+        cluster.on_metadata.append(self._on_metadata)
 
     # The interface for callers.
 
@@ -173,15 +184,11 @@ class Producer:
             self.transactions.fail(error)
 
     @property
-    def held(self) -> int:
-        """Bytes of records that are not acknowledged yet."""
-        return self._held
-
-    @property
     def left(self) -> int:
         """How many records are not acknowledged yet."""
-        batches = (batch for queue in self._routes.queues for batch in (*queue.sent, *queue.again, *queue.waiting))
-        return sum(len(batch.targets) for batch in batches) + sum(map(len, list(self._unrouted.values())))
+        batches = (batch for queue in self.routes.queues for batch in (*queue.sent, *queue.again, *queue.waiting))
+        unrouted = sum(map(len, list(self._unrouted.values())))
+        return sum(len(batch.targets) for batch in batches) + unrouted + self.has_leased_record
 
     def is_stalled(self, seconds: float) -> bool:
         """Whether a record waits for an unavailable cluster: it is being retried, or has waited for `seconds`."""
@@ -202,12 +209,14 @@ class Producer:
         return promise
 
     def _fits(self, size: int) -> bool:
-        return not self._held or self._held + size <= self._settings.buffer_bytes
+        return not self.held or self.held + size <= self._settings.buffer_bytes
 
     def flush(self) -> Promise[None]:
         """Send waiting records without lingering. Resolved when every record is acknowledged or has failed."""
         promise: Promise[None] = self._loop.promise()
-        if self._held:
+        if self.lease is not None:
+            self.lease.recall()
+        if self.held or self.lease is not None:
             self._flushes.append(promise)
             self.pump_soon()
         else:
@@ -216,8 +225,10 @@ class Producer:
 
     def close(self, error: ClientError | None = None) -> None:
         """Close at once. Records that are not acknowledged yet fail with `error`."""
+        if self.lease is not None:
+            self.lease.end()
         error = self.closed = error or ClientClosed("the client was closed before the record was acknowledged")
-        for queue in self._routes.queues:
+        for queue in self.routes.queues:
             sent, queue.sent = queue.sent, []
             for batch in sent:
                 self.settle(batch, error)
@@ -225,13 +236,42 @@ class Producer:
 
     def drop(self, error: ClientError) -> None:
         """Fail all records that are not in flight."""
-        for queue in self._routes.queues:
+        for queue in self.routes.queues:
             queued, queue.again, queue.waiting = [*queue.again, *queue.waiting], [], []
             for batch in queued:
                 batch.closed = True
                 self.settle(batch, error)
         for name in list(self._unrouted):
             self._fail_unrouted(name, error)
+
+    # The lease.
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether a lease may be granted. An expired batch holds no buffer space, but may still be in flight."""
+        return not (self.held or self.lease or self.closed) and all(queue.idle for queue in self._busy)
+
+    @property
+    def has_leased_record(self) -> bool:
+        """Whether another thread is sending a record under the lease."""
+        return (lease := self.lease) is not None and lease.is_claimed
+
+    def adopt(self, queue: PartitionQueue, batch: OutgoingBatch, connection: Connection, version: int) -> None:
+        """Take over a numbered batch that was sent under the lease."""
+        self.held += batch.size
+        self._busy[queue] = None
+        queue.expires_at = min(queue.expires_at, batch.deadline)
+        self._sender.adopt(queue, batch, connection, version)
+
+    def lease_ended(self) -> None:
+        self.lease = None
+        self._release(0)
+        self.pump_soon()
+
+    def _on_metadata(self) -> None:
+        if self.lease is not None:  # its routes may be outdated
+            self.lease.recall()
+        self.pump_soon()
 
     # Taking records.
 
@@ -241,12 +281,14 @@ class Producer:
             raise type(self.closed)(self.closed.text)
         if self.transactions is not None:
             self.transactions.check()
-        if self._held and not self._fits(size):
+        if self.lease is not None:
+            self.lease.recall()
+        if self.held and not self._fits(size):
             budget = self._settings.buffer_bytes
             raise BufferFull(
-                f"{self._held} bytes are already buffered, and {size} more would exceed {budget}", size=size
+                f"{self.held} bytes are already buffered, and {size} more would exceed {budget}", size=size
             )
-        self._held += size
+        self.held += size
 
     def _take(self, topic: str, row: Outgoing, target: Target, index: int, asked: bool = False) -> OutgoingBatch | None:
         """Route a record whose bytes are reserved, and return its batch, if it has one yet.
@@ -267,7 +309,7 @@ class Producer:
             self._find_home(topic, UnroutedRecord(row, target, index))
             return None
         try:
-            queue = self._routes.topic(topic).queue_for(known, row[0][0], partition, self._settings.batch_bytes)
+            queue = self.routes.topic(topic).queue_for(known, row[0][0], partition, self._settings.batch_bytes)
         except ClientError:
             self._release(row[1])
             raise
@@ -331,7 +373,7 @@ class Producer:
         """Remove the target's unsent records, and return their indices.
         Records that were already sent are not affected."""
         found: list[int] = []
-        for queue in self._routes.queues:
+        for queue in self.routes.queues:
             if queue.tp.topic == topic:
                 for batch in list(queue.waiting):
                     found += batch.remove(target)
@@ -400,10 +442,10 @@ class Producer:
                         self.settle(batch, refused)
 
     def _release(self, size: int) -> None:
-        self._held -= size
+        self.held -= size
         while self._room and self._fits(self._room[0][0]):
             self._room.popleft()[1].resolve(None)
-        if self._flushes and not self._held:
+        if self._flushes and not self.held:
             flushes, self._flushes = self._flushes, []
             for promise in flushes:
                 promise.resolve(None)
@@ -412,7 +454,7 @@ class Producer:
 
     def pump_soon(self) -> None:
         """Send ready batches once in this loop iteration, after everything else that is queued."""
-        if self._held and not self._asked:
+        if self.held and not self._asked:
             self._asked = True
             self._loop.soon(self._defer)
 
@@ -421,6 +463,8 @@ class Producer:
 
     def _pump(self) -> None:
         self._asked = False
+        if self.lease is not None:
+            return
         now, flushing = self._loop.now, bool(self._flushes)
         busy = []
         for queue in list(self._busy):
@@ -462,95 +506,6 @@ class Producer:
 def _retry_error(queue: PartitionQueue) -> ClientError | None:
     """The error for which a batch of the queue is retried. It also holds back the batches behind that one."""
     return next((batch.error for batch in (*queue.again, *queue.sent) if batch.error is not None), None)
-
-
-# Routes a record to its partition's queue. Every record passes through here, so this code creates few objects.
-
-
-class Route:
-    """The partition queues of one topic."""
-
-    __slots__ = ("_every", "_queues", "_sticky", "_topic", "current")
-
-    def __init__(self, topic: str, environment: Environment, every: list[PartitionQueue]) -> None:
-        self._topic = topic
-        self._queues: list[PartitionQueue | None] = []
-        self._sticky = StickyPartitioner(environment)
-        self._every = every
-        self.current: PartitionQueue | None = None
-        """The queue for records without a key, until its batch is full."""
-
-    def queue_for(
-        self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int
-    ) -> PartitionQueue:
-        """The partition queue that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
-        count = len(known.leaders)
-        if partition is None:
-            if key is None:
-                return self._keyless(known, batch_bytes)
-            partition = partition_of(key, count)
-        elif not 0 <= partition < count:
-            raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
-        return self._at(partition)
-
-    def _at(self, partition: int) -> PartitionQueue:
-        queues = self._queues
-        while partition >= len(queues):
-            queues.append(None)
-        queue = queues[partition]
-        if queue is None:
-            queue = queues[partition] = PartitionQueue(TopicPartition(self._topic, partition))
-            self._every.append(queue)
-        return queue
-
-    def _keyless(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
-        queue = self.current
-        if queue is not None and queue.waiting:
-            last = queue.waiting[-1]
-            if not last.closed and last.size < batch_bytes:
-                return queue
-        leaders = known.leaders
-        led = [index for index, leader in enumerate(leaders) if leader >= 0] if -1 in leaders else None
-        self.current = queue = self._at(self._sticky.move(led or range(len(leaders))))
-        return queue
-
-
-class Routes:
-    """The routes of all topics that were published to."""
-
-    def __init__(self, environment: Environment) -> None:
-        self.queues: list[PartitionQueue] = []
-        """All partition queues: at most one for each partition of these topics."""
-        self._environment = environment
-        self._topics: dict[str, Route] = {}
-
-    def topic(self, name: str) -> Route:
-        route = self._topics.get(name)
-        if route is None:
-            route = self._topics[name] = Route(name, self._environment, self.queues)
-        return route
-
-
-class StickyPartitioner:
-    """Chooses the partition of records without a key. `nebula.records.partitioner` chooses that of a key.
-
-    Chooses for records without a key: one partition until its batch is full, then another (KIP-480).
-    That makes fuller batches.
-    """
-
-    __slots__ = ("_environment", "current")
-
-    def __init__(self, environment: Environment) -> None:
-        self._environment = environment
-        self.current = -1
-
-    def move(self, usable: Sequence[int]) -> int:
-        """Choose another partition of the sorted `usable` at random, or the same if there is no other."""
-        is_listed = self.current in usable
-        if others := len(usable) - is_listed:
-            chosen = int(self._environment.random() * others)
-            self.current = usable[chosen + 1 if is_listed and usable[chosen] >= self.current else chosen]
-        return self.current
 
 
 class Publisher:
@@ -670,7 +625,7 @@ class Publisher:
 
         :raises TimedOut: that has not come by the deadline.
         """
-        while self._waiting or self._producer.held:
+        while self._waiting or self._producer.held or self._producer.has_leased_record:
             sent = self._producer.flush()
             timer = self._loop.at(
                 deadline, sent.reject, TimedOut(f"{format_count(self.left, 'record')} not acknowledged yet")

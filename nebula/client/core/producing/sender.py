@@ -297,6 +297,13 @@ class Sender:
         promise = connection.send(PRODUCE, body, self._settings.request_timeout + 1, highest)
         promise.then(lambda settled: self._answered(plan, settled))
 
+    def adopt(self, queue: PartitionQueue, batch: OutgoingBatch, connection: Connection, version: int) -> None:
+        """Wait for the response to a batch that a borrower of the connection has sent."""
+        queue.sent.append(batch)
+        queue.node, batch.closed, batch.attempts = connection, True, 1
+        promise = connection.adopt(PRODUCE, version, self._settings.request_timeout + 1)
+        promise.then(partial(self._answered, [(queue, batch)]))
+
     def _unanswered(self, connection: Connection, plan: Planned, body: bodies.ProduceRequest) -> None:
         error: ClientError | None = None
         try:

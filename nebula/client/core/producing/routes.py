@@ -1,0 +1,95 @@
+"""Routes a record to its partition's queue. Every record passes through here, so this code creates few objects."""
+
+from __future__ import annotations
+
+from nebula.client.core.connections.cluster import KnownTopic
+from nebula.client.core.connections.network import Environment
+from nebula.client.core.producing.batches import PartitionQueue
+from nebula.errors.client import NoSuchTopic
+from nebula.model import TopicPartition
+from nebula.records.partitioner import partition_of
+
+
+class Route:
+    """The partition queues of one topic."""
+
+    __slots__ = ("_every", "_topic", "current", "queues", "sticky")
+
+    def __init__(self, topic: str, environment: Environment, every: list[PartitionQueue]) -> None:
+        self._topic = topic
+        self.queues: dict[int, PartitionQueue] = {}
+        self.sticky = StickyPartitioner(environment)
+        self._every = every
+        self.current: PartitionQueue | None = None
+        """The queue for records without a key, until its batch is full."""
+
+    def queue_for(
+        self, known: KnownTopic, key: bytes | None, partition: int | None, batch_bytes: int
+    ) -> PartitionQueue:
+        """The partition queue that a record goes to. :raises NoSuchTopic: the given partition does not exist."""
+        count = len(known.leaders)
+        if partition is None:
+            if key is None:
+                return self._keyless(known, batch_bytes)
+            partition = partition_of(key, count)
+        elif not 0 <= partition < count:
+            raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
+        return self._at(partition)
+
+    def _at(self, partition: int) -> PartitionQueue:
+        queue = self.queues.get(partition)
+        if queue is None:
+            queue = self.queues[partition] = PartitionQueue(TopicPartition(self._topic, partition))
+            self._every.append(queue)
+        return queue
+
+    def _keyless(self, known: KnownTopic, batch_bytes: int) -> PartitionQueue:
+        queue = self.current
+        if queue is not None and queue.waiting:
+            last = queue.waiting[-1]
+            if not last.closed and last.size < batch_bytes:
+                return queue
+        self.current = queue = self._at(self.sticky.move(known))
+        return queue
+
+
+class Routes:
+    """The routes of all topics that were published to."""
+
+    def __init__(self, environment: Environment) -> None:
+        self.queues: list[PartitionQueue] = []
+        """All partition queues: at most one for each partition of these topics."""
+        self._environment = environment
+        self.topics: dict[str, Route] = {}
+
+    def topic(self, name: str) -> Route:
+        route = self.topics.get(name)
+        if route is None:
+            route = self.topics[name] = Route(name, self._environment, self.queues)
+        return route
+
+
+class StickyPartitioner:
+    """Chooses the partition of records without a key. `nebula.records.partitioner` chooses that of a key.
+
+    Chooses for records without a key: one partition until its batch is full, then another (KIP-480).
+    That makes fuller batches.
+    """
+
+    __slots__ = ("_environment", "current")
+
+    def __init__(self, environment: Environment) -> None:
+        self._environment = environment
+        self.current = -1
+
+    def move(self, known: KnownTopic) -> int:
+        """Choose another partition with a leader at random, or the same if there is no other.
+        May be called in any thread."""
+        leaders, current = known.leaders, self.current
+        led = [index for index, leader in enumerate(leaders) if leader >= 0] if -1 in leaders else None
+        usable = led or range(len(leaders))
+        is_listed = current in usable
+        if others := len(usable) - is_listed:
+            chosen = int(self._environment.random() * others)
+            self.current = current = usable[chosen + 1 if is_listed and usable[chosen] >= current else chosen]
+        return current
