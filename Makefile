@@ -27,8 +27,8 @@ types: $(VENV)/with-check  ## check the types
 imports: $(VENV)/with-check  ## check which package may import which
 	$(BIN)/lint-imports
 
-tidy: $(VENV)/with-check  ## check the size limits, import cycles, and what texts refer to
-	$(BIN)/trial --temp-directory _trial_temp_tidy tests.system.test_tidy tests.system.test_declarations
+tidy: $(VENV)/with-check  ## check the size limits, import cycles, the public API, and what texts refer to
+	$(BIN)/trial --temp-directory _trial_temp_tidy tests.system.test_tidy tests.system.test_declarations tests.system.test_public_api
 
 native: $(VENV)/with-server  ## compile the C extension after changing its source
 	$(BIN)/python nebula/native/builder.py

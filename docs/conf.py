@@ -7,12 +7,14 @@ from pathlib import Path
 project = "Nebula"
 author = "The Nebula authors"
 copyright = "the Nebula authors, MIT"  # Sphinx's name for it
-sys.path.insert(0, str(Path(__file__).parent))
-extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton", "citations", "moved"]
+sys.path[:0] = map(str, Path(__file__).parents[:2])  # the extensions, and `generators`
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx_copybutton", "citations", "moved", "readable_signatures"]
 copybutton_prompt_text = "$ "  # is not copied, and neither is what a command prints
 default_role = "code"  # docstrings write `name` as the manual does
 autodoc_member_order = "bysource"
 autodoc_typehints_format = "short"
+maximum_signature_line_length = 90  # a longer signature has one argument on each line
+toc_object_entries_show_parents = "hide"
 html_theme = "furo"
 html_title = "Nebula"
 html_copy_source = False

@@ -54,6 +54,7 @@ SECTIONS = {
     ("mirroring", "monitor-a-mirror"): "mirror-reference.html#problems",
     ("operations", "quotas"): "quotas.html",
     ("operations", "the-c-extension-and-the-fast-path"): "platforms.html#the-c-extension",
+    ("glossary", "deprecated-names"): "public-api.html#deprecated-names",
     ("glossary", "kafka-s-terms-and-raft-s"): "kafka-terms.html",
     ("reliability", "partial-failures"): "partial-failures.html",
     ("reliability", "limits-of-a-handover"): "partial-failures.html#limits-of-a-handover",

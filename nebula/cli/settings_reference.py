@@ -15,7 +15,7 @@ Each setting can be given as an environment variable, or in a TOML file that `--
 list. `peers` may also be a TOML table with lines such as `n2 = "127.0.0.1:5002"`.
 
 If a value is invalid, the node does not start (NEB-1206), and changes nothing. `nebula config check FILE` validates a file.
-[Deprecated names](glossary.md#deprecated-names) still work. This page is generated from the code
+[Deprecated names](public-api.md#deprecated-names) still work. This page is generated from the code
 (`python -m nebula.cli.settings_reference`). Each heading is a setting's TOML key.
 """  # noqa: E501
 

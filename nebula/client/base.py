@@ -463,7 +463,6 @@ class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, Block
         :param on_invalid: a record that does not fit is an "error", or is left out ("skip"),
             or has `_value` and `_error` ("keep").
         :param timeout: applies to each request.
-        :param odd: the former name of `on_invalid`.
         :param round_fractions: round long JSON fractions to float64. By default they make their column text.
         :param as_declared: decode values to exactly the fields that their schema declares,
             even Protobuf's `Struct` and Avro's unions.

@@ -27,7 +27,7 @@ from tests.support.tiers import in_tier
 
 TIER = "quick"
 
-GLOSSARY = ROOT / "docs" / "glossary.md"
+DEPRECATIONS = ROOT / "docs" / "public-api.md"
 RENAMED: tuple[tuple[str, str, Any, Any, tuple[str, ...]], ...] = (
     ("partitions_most", "max_partitions", 7, 8, ("nebula.partitions.most", "nebula.max.partitions")),
     ("connections", "max_connections", 7, 8, ("max.connections",)),
@@ -67,7 +67,7 @@ class SettingTests(SynchronousTestCase):
             overridden = load_settings({"node": "n1", old: value}, {f"NEBULA_{new.upper()}": str(other)})
             self.assertEqual(getattr(overridden, new), value)
             self.assertEqual(getattr(replace(NodeSettings(node="n1"), **{old: value}), new), value)
-            self.assertIn(f"| `{old}` | `{new}` |", GLOSSARY.read_text())
+            self.assertIn(f"| `{old}` | `{new}` |", DEPRECATIONS.read_text())
             self.assertEqual(nebula("config", "node", old), nebula("config", "node", new))
             rows = {row["key"]: row for row in json.loads(nebula("config", "node", "-o", "json").out)}
             self.assertEqual((rows[old]["replaced_by"], rows[old]["default"]), (new, rows[new]["default"]))

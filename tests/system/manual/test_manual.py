@@ -30,6 +30,7 @@ ELSEWHERE = {
     "migration.md",
     "mirroring.md",
     "recovery.md",
+    "running-tests.md",
     "scaling.md",
     "tiered-storage.md",
     "troubleshooting.md",

@@ -57,6 +57,17 @@ class GitHostTests(SynchronousTestCase):
         with_directives = [page.name for page in PAGES if re.search(r"^```\{", page.read_text(encoding="utf-8"), re.M)]
         self.assertEqual(with_directives, ["index.md"])
 
+    def test_the_sidebar_has_the_groups_of_the_readme(self) -> None:
+        """If this failed, the README and the site would list a page under different tasks."""
+        table = (ROOT / "README.md").read_text(encoding="utf-8").partition("<!-- pages -->")[2]
+        rows = re.findall(r"^\| (.+?) \| (\[.*) \|$", table, re.M)
+        names = re.findall(r"^sections/.+", (DOCS / "index.md").read_text(encoding="utf-8"), re.M)
+        sections = [(DOCS / f"{name}.md").read_text(encoding="utf-8").splitlines() for name in names]
+        self.assertEqual([f"# {task}" for task, _links in rows], [lines[0] for lines in sections])
+        for (_task, links), name, lines in zip(rows, names, sections, strict=True):
+            linked = {f"../{page}" for page in re.findall(r"\(docs/([\w-]+)\.md\)", links)}
+            self.assertEqual(linked - set(lines), set(), f"list these pages in docs/{name}.md")
+
     def test_client_reference(self) -> None:
         """If this failed, the reference would lack a method of the client: list it under its task in `docs/api`."""
         text = "".join(page.read_text(encoding="utf-8") for page in DOCS.glob("api/*.md"))

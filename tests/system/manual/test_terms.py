@@ -82,6 +82,9 @@ IN_A_HEADING = {
     "headers": "client-configs.md",
     "partitioner": "client-configs.md",
     "stream processing": "connect.md",
+    "event sourcing": "patterns.md",
+    "hot partitions": "patterns.md",
+    "request and reply": "patterns.md",
 }
 """Terms that name the subject of a page or a section. The manual's search ranks a match in a heading first."""
 

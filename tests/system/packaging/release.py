@@ -72,7 +72,7 @@ def forgotten() -> str:
         return ""
     return (
         f"These packages are no new release: CHANGELOG.md has {__version__}, and changes/ has {waiting} newer notes. "
-        "CONTRIBUTING.md says how to set the next version."
+        "docs/releasing.md says how to set the next version."
     )
 
 

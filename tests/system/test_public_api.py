@@ -1,0 +1,102 @@
+"""The code offers exactly the public API that `docs/public-api.md` declares, and uses nothing deprecated itself."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from generators.public_api import MISSING, PAGE, announced, exports, format_surface, offered
+from nebula.broker.settings import ALIASES
+from nebula.client import NebulaClient
+from nebula.compat.modules import MOVED
+from tests.support import ROOT
+
+TIER = "full"  # CI runs it with the static checks
+
+APPEARED = """These names are public, but docs/public-api.txt does not list them:
+
+{}
+If users are meant to rely on them for good, run `.venv/bin/python -m generators.public_api`, and commit the list.
+Otherwise make them internal: begin the name with an underscore, or remove it from `__all__`."""
+DISAPPEARED = """docs/public-api.txt lists these names, but the code no longer has them:
+
+{}
+If a release has had them, restore them; nebula/compat has helpers for renamed arguments and moved modules.
+Otherwise delete them from docs/public-api.txt by hand."""
+
+FORMER_MODULES = "|".join(map(re.escape, MOVED))
+DEPRECATED = re.compile(
+    rf"\b(?:from|import|-m) nebula\.(?:{FORMER_MODULES})\b|settings\.(?:patience|{'|'.join(ALIASES)})\b"
+    r"|(?:[Cc]lient|Settings)\([^()]*\b(?:patience|partitions_most|connections_each|lanes)="
+    r"|\.table(?:_batches)?\([^()]*\bodd="
+)
+"""Imports of moved modules, and uses of renamed arguments and fields."""
+
+
+def files(*patterns: str) -> Iterator[Path]:
+    """Yield the matching files, except those whose subject is compatibility."""
+    paths = (path for pattern in patterns for path in sorted(ROOT.glob(pattern)))
+    return (path for path in paths if path != PAGE and path.parent.name != "compat")
+
+
+class SurfaceTests(SynchronousTestCase):
+    def test_no_name_appears_unannounced(self) -> None:
+        """If this failed, a name would become public by accident."""
+        if names := offered() - announced():
+            self.fail(APPEARED.format(format_surface(names)))
+
+    def test_no_name_disappears(self) -> None:
+        """If this failed, a program that uses a public name would break."""
+        if names := announced() - offered():
+            self.fail(DISAPPEARED.format(format_surface(names)))
+
+    def test_a_changed_argument_is_noticed(self) -> None:
+        """If this failed, the two tests above would pass although a method has changed."""
+        before = offered()
+        with mock.patch.object(NebulaClient, "flush", lambda self, seconds: None):
+            after = offered()
+        self.assertEqual(format_surface(after - before), "python nebula.client.NebulaClient.flush: seconds\n")
+        self.assertEqual(format_surface(before - after), "python nebula.client.NebulaClient.flush: timeout\n")
+
+    def test_declared_names_exist(self) -> None:
+        """If this failed, the page would promise a name that cannot be imported."""
+        self.assertEqual([f"{each.module}.{each.name}" for each in exports() if each.value is MISSING], [])
+
+    def test_classes_report_a_public_module(self) -> None:
+        """If this failed, pickles would name an internal module, whose file could then never move."""
+        declared = {(each.module, each.name) for each in exports()}
+        reported = {(each.value.__module__, each.value.__name__) for each in exports() if inspect.isclass(each.value)}
+        self.assertEqual(reported - declared, set(), "use `exported_from` of nebula/compat/exports.py")
+
+
+class OwnUseTests(SynchronousTestCase):
+    def test_the_manual_imports_only_public_names(self) -> None:
+        """If this failed, a reader would copy an import that the next release may break."""
+        declared = {(each.module, each.name) for each in exports()}
+        internal = [
+            f"{path.relative_to(ROOT)}: {module}.{name}"
+            for path in files("README.md", "docs/*.md", "examples/**/*.py", "examples/**/*.tac")
+            if path.name != "learning.md"  # its subject is the internals
+            for module, names in re.findall(r"from (nebula\S*) import (\w+(?:, \w+)*)", path.read_text())
+            for name in names.split(", ")
+            if (module, name) not in declared
+        ]
+        self.assertEqual(internal, [], "import a public name, or declare this one in docs/public-api.md")
+
+    def test_nothing_deprecated_is_used(self) -> None:
+        """If this failed, users would get warnings that they cannot avoid, or copy a deprecated call."""
+        # The benchmarks are exempt, because they also run under earlier releases.
+        paths = files("README.md", "docs/**/*.md", "nebula/**/*.py", "examples/**/*.py")
+        used = [f"{path.relative_to(ROOT)}: {each}" for path in paths for each in DEPRECATED.findall(path.read_text())]
+        self.assertEqual(used, [], "docs/public-api.md lists the replacements")
+
+    def test_one_helper_issues_the_warnings(self) -> None:
+        """If this failed, a warning could lack its version or its replacement."""
+        category = re.compile(r"^[^#\n]*(Deprecation|Future)Warning", re.M)
+        others = [str(path.relative_to(ROOT)) for path in files("nebula/**/*.py") if category.search(path.read_text())]
+        self.assertEqual(others, [], "call `warn_deprecated` of nebula/compat/deprecation.py")
