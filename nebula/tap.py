@@ -9,7 +9,7 @@ import re
 import sys
 import time
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from twisted.application.service import IService
 from twisted.python import usage
@@ -18,6 +18,10 @@ from nebula.broker.network.private_names import require_private_names
 from nebula.broker.settings import NodeSettings, load_settings
 from nebula.model import AddressUnavailable, StartRefused
 from nebula.platforms import require_linux, require_posix
+
+if TYPE_CHECKING:
+    from nebula.broker.node import NebulaNode
+    from nebula.supervisor.machine import Machine
 
 RETRY_PAUSE_S = 3.0
 """Seconds that a node without its address waits before it exits under systemd,
@@ -224,7 +228,7 @@ def makeService(options: Options) -> IService:
     return node
 
 
-def _watch_event_loop(node: Any, reactor: Any) -> None:
+def _watch_event_loop(node: NebulaNode, reactor: Any) -> None:
     from nebula.broker.process.blocked_loop import BlockedLoopWatch
     from nebula.broker.process.garbage import GarbageCollection, can_collect_in_steps
 
@@ -247,7 +251,7 @@ def _machine(options: Options, reactor: Any) -> IService:
     return machine
 
 
-def add_standalone_services(node: Any, reactor: Any) -> None:
+def add_standalone_services(node: NebulaNode, reactor: Any) -> None:
     """Add the services of a standalone node: the HTTP server, and notifications to its supervisor.
 
     :raises StartRefused: a setting is not valid.
@@ -273,7 +277,7 @@ def add_standalone_services(node: Any, reactor: Any) -> None:
         Supervisor(os.environ, reactor, node.observer.alive).setServiceParent(node)
 
 
-def http_server(node: Any, reactor: Any) -> Any:
+def http_server(node: NebulaNode, reactor: Any) -> Any:
     """Create the `HttpServer` to add to a node; None if it is to have none.
 
     :raises StartRefused: a setting is not valid.
@@ -310,7 +314,7 @@ def http_server(node: Any, reactor: Any) -> Any:
     )
 
 
-def _exit_with(node: Any) -> None:
+def _exit_with(node: NebulaNode | Machine) -> None:
     """Make the exit code say how the node ended, not by which signal.
 
     A node that stopped because its disk failed must not look like a clean stop to its supervisor. A clean stop must not

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from itertools import count
-from typing import Any
+from typing import TYPE_CHECKING
 
 from twisted.logger import Logger
 
@@ -17,6 +17,9 @@ from nebula.cli import context_files
 from nebula.cli.commands import login
 from nebula.ports import Ports
 
+if TYPE_CHECKING:
+    from nebula.broker.node import NebulaNode
+
 
 class FirstStart(NodeService):
     """A child of a node that has generated its secret at this start."""
@@ -24,7 +27,7 @@ class FirstStart(NodeService):
     name = "first_start"
     log = Logger()
 
-    def __init__(self, node: Any) -> None:
+    def __init__(self, node: NebulaNode) -> None:
         self._node = node
 
     def ready(self) -> None:

@@ -15,9 +15,9 @@ from urllib.parse import quote
 import click
 
 from nebula.cli import report_paths
-from nebula.cli.commands.upgrade import has_first_release, upgrade_levels
 from nebula.cli.replica_moves import members
 from nebula.cli.reports import fetch_report, fetch_report_rows, leaving_out
+from nebula.cli.upgrade_state import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.groups import GroupResponse

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -11,10 +11,13 @@ from nebula.cli import context_files
 from nebula.cli.cluster import SHORT_TIMEOUT_S, plain, usual
 from nebula.cli.replica_moves import members
 
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient
+
 Complete = Callable[[click.Context, click.Parameter, str], list[str]]
 
 
-def _of_cluster(ask: Callable[[Any], Iterable[str]]) -> Complete:
+def _of_cluster(ask: Callable[[NebulaClient], Iterable[str]]) -> Complete:
     """A shell completion function that queries the cluster."""
 
     def complete(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:

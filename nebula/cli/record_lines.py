@@ -27,7 +27,7 @@ BATCH, BATCH_BYTES = 5000, 4 << 20
 """The maximum lines and bytes that are published together. Each batch waits for its acknowledgement."""
 
 
-def typed(text: str) -> bytes:
+def argument_bytes(text: str) -> bytes:
     """The bytes of an argument, also where they are not UTF-8: they are published as those of a file are."""
     return text.encode("utf-8", "surrogateescape")
 
@@ -77,7 +77,7 @@ def size_of(file: BinaryIO) -> int:
     return status.st_size if stat.S_ISREG(status.st_mode) else 0
 
 
-def read_of(file: BinaryIO) -> int:
+def bytes_read(file: BinaryIO) -> int:
     """How many bytes of a regular file are read, 0 for everything else."""
     return file.tell() if size_of(file) else 0
 
@@ -196,11 +196,11 @@ class JsonPublisher(LinePublisher):
         self._count = len(client.offsets(topic)) if self._named and topic in client.topics(internal=True) else 0
         """The topic's partitions."""
         self._new = not self._count
-        self.strange: set[str] = set()
+        self.ignored_fields: set[str] = set()
         """Names in the lines that no record has. What stands there is not published."""
 
     def _row(self, line: bytes) -> RecordLine | None:
-        record = parsed(line, self.strange, self._normalize)
+        record = parsed(line, self.ignored_fields, self._normalize)
         if record is None:
             return None
         self.key_depends_on_spelling = self.key_depends_on_spelling or record.key_depends_on_spelling()

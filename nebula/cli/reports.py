@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from nebula.broker.http.console.responses.partitions import PartitionDetails, RaftResponse
     from nebula.broker.http.console.responses.topics import TopicRow, TopicsResponse
     from nebula.cli.report_paths import ClusterReport
-    from nebula.client import NebulaClient
+    from nebula.client import NebulaClient, Node
     from nebula.errors import ClientError
 
 PAGE = 500
@@ -131,7 +131,7 @@ def cluster_report(client: NebulaClient) -> ClusterReport | None:
 
     from nebula.errors import ClientError
 
-    def of_majority(node: Any) -> Any:
+    def of_majority(node: Node) -> ClusterReport | None:
         with suppress(ClientError):  # the first report already has this node as missing
             if _is_listening((node.host, node.port)) and _reaches_majority(
                 other := further_report(client, report_paths.CLUSTER, node.id)

@@ -28,7 +28,7 @@ DEFAULT_REPLICAS = 3
 def _domains(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any], tuple[object, object]]:
     """Return a function that gives a node's machine and rack."""
 
-    def domains(node: Any) -> tuple[object, object]:
+    def domains(node: int | str) -> tuple[object, object]:
         machine = (machines.get(node) or (machine_of(node) if isinstance(node, str) else node),)
         return machine, racks.get(node) or machine
 
@@ -40,7 +40,7 @@ def _sharing(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[
     with any of some others."""
     where = cache(_domains(racks, machines))
 
-    def shared(node: Any, others: Iterable[Any]) -> list[bool]:
+    def shared(node: int | str, others: Iterable[int | str]) -> list[bool]:
         taken = {domain for each in others for domain in enumerate(where(each))}
         return [domain in taken for domain in enumerate(where(node))]
 

@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from unittest.mock import Mock
 
 from nebula.cli import record_lines
-from nebula.cli.commands import bench, records
+from nebula.cli.commands import bench, consume
 from nebula.client import Message, TopicPartition
 from nebula.errors.client import DeliveryUnknown, NotAuthorised, RecordTooLarge
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, partition, respond
@@ -214,7 +214,7 @@ class ConsumeTests(FakeClusterCase):
 
     def test_nothing_is_committed_if_the_output_fails(self):
         """If this failed, a group would skip records that were only buffered."""
-        self.patch(records, "sys", Mock(**{"stdout.buffer.flush.side_effect": OSError("no space")}))
+        self.patch(consume, "sys", Mock(**{"stdout.buffer.flush.side_effect": OSError("no space")}))
         self.expect(1, "consume orders -g a -n 1", "no space")
 
     def test_a_refused_commit_fails(self):

@@ -136,7 +136,7 @@ class ImportTests(SynchronousTestCase):
         """If this failed, a file whose column is called Key would be published without keys,
         and nobody would hear of it."""
         lines = b'{"value": 1, "Key": "a"}\n{"value": 1, "time": 5}\n{"value": 1, "topic": "t", "offset": 7}\n'
-        self.assertEqual(self.sent(lines, Client()).strange, {"Key", "time"})
+        self.assertEqual(self.sent(lines, Client()).ignored_fields, {"Key", "time"})
 
     def test_large_files(self) -> None:
         """If this failed, a file would wait for the cluster every few lines,

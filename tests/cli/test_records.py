@@ -12,7 +12,9 @@ import click
 from click.testing import CliRunner
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cli.commands import records
+from nebula.cli.arguments import parse_start
+from nebula.cli.commands import consume, produce
+from nebula.cli.record_format import parse_format
 from nebula.client import Message
 from tests.cli.fake_cluster import ADDRESS
 
@@ -64,17 +66,17 @@ class StartTests(SynchronousTestCase):
             ("2026-12-21T00:00:00+00:00", "@1797811200000"),
             ("1960-01-01", "@0"),
         ):
-            self.assertEqual(records.parse_start(text), start)
+            self.assertEqual(parse_start(text), start)
         for text in ("²", "@²", "9" * 20, "@" + "9" * 20, "0001-01-01x", "caf\udce9", ""):
-            said = str(self.assertRaises(click.UsageError, records.parse_start, text, "--to"))
+            said = str(self.assertRaises(click.UsageError, parse_start, text, "--to"))
             self.assertIn("@SECONDS", said)
             said.encode()
-        self.assertEqual(records.parse_start("9999999w"), "@0")
+        self.assertEqual(parse_start("9999999w"), "@0")
 
     def test_a_time_in_microseconds(self) -> None:
         """If this failed, one record with a wrong time would keep people from reading its topic."""
         record = Message("t", 0, 7, 1797811200000000, None, b"v", ())
-        self.assertEqual(records.render(records.parse_format("%D %s"), record), b"1797811200000000 v")
+        self.assertEqual(parse_format("%D %s")(record), b"1797811200000000 v")
 
 
 class ProduceTests(SynchronousTestCase):
@@ -83,7 +85,7 @@ class ProduceTests(SynchronousTestCase):
     def test_lines_that_say_it_themselves(self) -> None:
         """If this failed, records would lack the key or the header that somebody has asked for, without a word."""
         for options in (["-k", "key"], ["-k", ""], ["-K", ":"], ["-H", "a=b"], ["-Z"]):
-            ran = CliRunner().invoke(records.produce, ["t", "-J", "-m", '{"value": 1}', *options, "-b", ADDRESS])
+            ran = CliRunner().invoke(produce.produce, ["t", "-J", "-m", '{"value": 1}', *options, "-b", ADDRESS])
             self.assertEqual(ran.exit_code, 2, options)
             self.assertIn("with -J, each line defines its whole record: omit -K, -k, -H and -Z", ran.output)
 
@@ -99,9 +101,9 @@ class TerminalTests(SynchronousTestCase):
         out = io.BytesIO()
         stream = Stream(out)
         stream.terminal = terminal
-        self.patch(records, "connect", connect)
+        self.patch(consume, "connect", connect)
         self.patch(sys, "stdout", stream)
-        records.consume.main(["t", "-n", "1", *options, "-b", ADDRESS], standalone_mode=False)
+        consume.consume.main(["t", "-n", "1", *options, "-b", ADDRESS], standalone_mode=False)
         return out.getvalue()
 
     def test_control_characters(self) -> None:

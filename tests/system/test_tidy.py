@@ -38,6 +38,9 @@ This list may only shrink."""
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 ABSENT_TOOLS = ROOT / "tests" / "support" / "tools.py"
 """The only module that may skip a test."""
+NEVER_ANY = re.compile(r"(^|[._])(client|feed|node)s?$")
+ANY = re.compile(r"(^|\| |\b(list|set|tuple|Optional|Sequence|Iterable|Collection)\[)(typing\.)?Any\b")
+"""`Any` itself, in a union, or as the type of a collection's items."""
 
 # Spelled in parts, so that this file does not find itself.
 LEFTOVER = re.compile(
@@ -85,6 +88,15 @@ def types(path: Path) -> Iterator[str]:
                 yield name
 
 
+def annotations(path: Path) -> Iterator[tuple[str, ast.expr]]:
+    """The name and the annotation of each parameter, variable and attribute that has one."""
+    for node in ast.walk(parsed(path)):
+        if isinstance(node, ast.arg) and node.annotation:
+            yield node.arg, node.annotation
+        elif isinstance(node, ast.AnnAssign):
+            yield ast.unparse(node.target), node.annotation
+
+
 class TidyTests(SynchronousTestCase):
     """How long files and functions may be, and what none of them may contain."""
 
@@ -128,6 +140,16 @@ class TidyTests(SynchronousTestCase):
                 homes.setdefault(name, []).append(str(path.relative_to(ROOT)))
         twice = {name: paths for name, paths in homes.items() if len(paths) > 1 and name not in OFFERED_TWICE}
         self.assertEqual(twice, {})
+
+    def test_clients_feeds_and_nodes_have_types(self) -> None:
+        """If this failed, mypy would check no call of such an object, and `test_circles` could miss a cycle."""
+        found = [
+            f"{path.relative_to(ROOT)}:{annotation.lineno} {name}"
+            for path in sources("nebula")
+            for name, annotation in annotations(path)
+            if NEVER_ANY.search(name) and ANY.search(ast.unparse(annotation))
+        ]
+        self.assertEqual(found, [])
 
     def test_a_replica_has_one_master(self) -> None:
         """If this failed, other parts of the broker would read and change a replica's Raft node behind its back."""

@@ -521,7 +521,9 @@ KEEPALIVE = ((TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT
 class GatherServer(GatherTransport, tcp.Server):
     """An accepted connection. It uses TCP keepalive, because clients that vanish behind a NAT never close."""
 
-    def __init__(self, sock: Any, protocol: Any, client: Any, server: Any, sessionno: Any, reactor: Any) -> None:
+    def __init__(
+        self, sock: Any, protocol: Any, client: tuple[object, ...], server: Any, sessionno: Any, reactor: Any
+    ) -> None:
         super().__init__(sock, protocol, client, server, sessionno, reactor)  # type: ignore[no-untyped-call]
         if isinstance(server, GatherPort):
             server.accepted(sock)

@@ -230,7 +230,7 @@ def restore(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.procedures import Restore, RestoreOptions
     from nebula.backup.restoring import TopicToRestore
-    from nebula.cli.commands.topic_admin import parse_configs
+    from nebula.cli.arguments import parse_configs
 
     store = _open(place, s3_keys_file, s3_role)
     if (tier_only or cluster) and (restore_point is not None or not is_url(place)):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -34,7 +34,7 @@ from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
     from nebula.broker.monitoring.types import GroupPartition
-    from nebula.client import Moving, NebulaClient
+    from nebula.client import Moving, NebulaClient, Node, PartitionInfo
 
 SHOWN = 10
 """Partitions of a topic that are described one by one."""
@@ -142,7 +142,7 @@ def _topic(client: NebulaClient, topic: str, number: int | None, called: _Names)
         yield f"{len(ill) - SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
-def _partition(client: NebulaClient, topic: str, each: Any, called: _Names) -> Iterator[str]:
+def _partition(client: NebulaClient, topic: str, each: PartitionInfo, called: _Names) -> Iterator[str]:
     number, nodes = each.partition, client.nodes()
     ours = is_nebula(client, nodes)
     known = {node.id for node in nodes if ours or node.running}
@@ -253,7 +253,7 @@ def _lost(client: NebulaClient, name: str) -> str:
     )
 
 
-def _leaderless(each: Any, nodes: list[Any], needed: int, ours: bool, called: _Names) -> str:
+def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, ours: bool, called: _Names) -> str:
     """Advice on how to get a leader for the partition."""
     if not ours:
         return f"Start a node that was in the ISR: {called[each.isr]}."
@@ -371,5 +371,5 @@ class _Names:
         return _list(self.by_id.get(number, f"node {number}") for number in numbers)
 
 
-def _list(items: Any) -> str:
+def _list(items: Iterable[object]) -> str:
     return ", ".join(map(str, items)) or "none"

@@ -140,7 +140,7 @@ def alter(
 ) -> None:
     """Change the configs of the group NAME, which does not have to exist yet.
     The changes apply to running members immediately."""
-    from nebula.cli.commands.topic_admin import parse_configs
+    from nebula.cli.arguments import parse_configs
 
     if defaults == (name is not None):
         raise click.UsageError("give either a group's NAME or --defaults")
@@ -286,7 +286,7 @@ def reset(
     A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
     from the target on.
     """
-    from nebula.cli.commands.records import parse_start
+    from nebula.cli.arguments import parse_start
 
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")

@@ -234,7 +234,7 @@ def rescue(
     from nebula.backup.cluster_access import ClusterAccess
     from nebula.backup.rescue import Rescue
     from nebula.backup.survivor import Survivor
-    from nebula.cli.commands.topic_admin import parse_configs
+    from nebula.cli.arguments import parse_configs
 
     work = Rescue(Survivor(directory), topics, target, undecided, parse_configs(configs, click.ClickException))
     names = {tp.topic for tp, _files in work.partitions}

@@ -15,11 +15,11 @@ from nebula.addresses import text_of
 from nebula.cli import names, replica_moves, report_paths
 from nebula.cli.cluster import ELECTION_S, BrokerList, brokers_option, connect, parse_partition, together, why_silent
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.commands.upgrade import upgrade_levels
 from nebula.cli.output import format_count, output_option, show, show_one, slowly
 from nebula.cli.replica_moves import NamedNode, WantedReplicas, machines, racks
 from nebula.cli.reports import fetch_report, leaving_out
 from nebula.cli.running import UNHEALTHY
+from nebula.cli.upgrade_state import upgrade_levels
 from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.placement import plan_drain, spread_over_racks

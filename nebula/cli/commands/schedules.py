@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from nebula.cli.arguments import parse_header
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.commands.records import parse_header
 from nebula.cli.output import output_option, printable, show
-from nebula.cli.record_lines import typed
+from nebula.cli.record_lines import argument_bytes
 from nebula.client.core.producing.schedules import RuleOptions, due_ms_of_text, interval_of_text, schedule_times
 from nebula.cluster.configs import PROMOTION, UNFINISHED
 from nebula.errors import ClientError, InvalidArgument, NotAuthorised
@@ -87,7 +87,7 @@ def create(
     except InvalidArgument as invalid:
         raise click.UsageError(printable(invalid.text)) from None
     with connect(brokers) as client:
-        record = None if key is None else typed(key), typed(message)
+        record = None if key is None else argument_bytes(key), argument_bytes(message)
         client.publish(topic, *record, headers=pairs, at=start, schedule_id=schedule_id, **rule._asdict())
     click.echo(f"scheduled in {topic}: {printable(schedule_id)}", err=True)
 

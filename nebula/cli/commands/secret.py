@@ -7,7 +7,7 @@ import os
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -21,7 +21,7 @@ from nebula.errors.client import ClientError
 if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
     from nebula.broker.trust.secret import Secret
-    from nebula.client import NebulaClient
+    from nebula.client import NebulaClient, Node
 
 AT = "nebula.cli.commands.secret:"
 COMMANDS = {
@@ -156,7 +156,7 @@ def _order(client: NebulaClient, path: str, expelled: int | None) -> Secret:
 def _standing(client: NebulaClient, expelled: int | None, timeout: float) -> dict[int, SecurityReport]:
     """The security report of each node that responds and is not being expelled."""
 
-    def one(node: Any) -> SecurityReport | None:
+    def one(node: Node) -> SecurityReport | None:
         with suppress(ClientError):
             return fetch_report(client, report_paths.SECURITY, node.id, timeout)
         return None

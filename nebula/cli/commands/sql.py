@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 import click
 from attrs import define
 
+from nebula.cli.arguments import as_declared_option, parse_start
 from nebula.cli.bucket_access import bucket_at, bucket_options, is_url
 from nebula.cli.cluster import BrokerList, brokers_option, connect
-from nebula.cli.commands.records import as_declared_option, parse_start
 from nebula.cli.output import cell, format_count, printable
 from nebula.errors.client import RecordSchemaMismatch
 from nebula.tables import FORMATS, need

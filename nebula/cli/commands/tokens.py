@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,7 +19,7 @@ from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     from nebula.broker.cluster_secret.report_types import SecurityReport
-    from nebula.client import NebulaClient
+    from nebula.client import NebulaClient, Node
 
 AT = "nebula.cli.commands.tokens:"
 COMMANDS = {
@@ -35,7 +35,7 @@ def token() -> None:
     """Manage the join tokens of a secured cluster. A new node uses a token to obtain the cluster secret."""
 
 
-def security_reports(client: NebulaClient) -> Iterator[tuple[Any, SecurityReport]]:
+def security_reports(client: NebulaClient) -> Iterator[tuple[Node, SecurityReport]]:
     """Each responding node, with its security report."""
     nodes = {node.id: node for node in client.nodes()}
     reports = reports_by_node(client, report_paths.SECURITY, list(nodes), "the tokens", timeout=None)

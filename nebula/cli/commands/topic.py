@@ -16,8 +16,8 @@ COMMANDS = {
     "trim": (AT + "trim", "Delete a partition's oldest records."),
     "move": (AT + "move", "Reassign replicas to other nodes."),
     "recreate": (AT + "recreate", "Recreate partitions that have lost all their replicas."),
-    "produce": ("nebula.cli.commands.records:produce", "Publish lines of text."),
-    "consume": ("nebula.cli.commands.records:consume", "Print records."),
+    "produce": ("nebula.cli.commands.produce:produce", "Publish lines of text."),
+    "consume": ("nebula.cli.commands.consume:consume", "Print records."),
     "resend": (AT + "resend", "Republish dead letters to their original topics."),
 }
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names, replica_moves, report_paths
+from nebula.cli.arguments import parse_configs
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups, parse_partition
 from nebula.cli.commands.schedules import pending_counts
@@ -24,7 +25,7 @@ from nebula.cli.reports import (
 )
 from nebula.cli.running import FAILED, UNHEALTHY
 from nebula.cluster.config_deletions import deletion_warning, lowered_limits
-from nebula.cluster.config_units import in_words, plain_number
+from nebula.cluster.config_units import in_words
 from nebula.cluster.configs import DELETION_PROTECTION, BadConfig, find_definition
 from nebula.errors.client import ClientError, InvalidPartitions, OffsetOutOfRange, TopicExists, TopicProtected
 from nebula.errors.words import format_duration
@@ -32,7 +33,7 @@ from nebula.records.retries import retry_topic
 
 if TYPE_CHECKING:
     from nebula.broker.http.console.responses.topics import TopicRow
-    from nebula.client import NebulaClient
+    from nebula.client import Config, NebulaClient, TopicInfo
 
 CONFIG = click.option(
     "-c",
@@ -45,22 +46,6 @@ CONFIG = click.option(
 )
 LIST_HEADINGS = {"last_record_s_ago": "last_record", "behind": "under-replicated", "records": "offsets"}
 """The columns of `topic list` whose heading is not their JSON key."""
-
-
-def parse_configs(texts: tuple[str, ...], bad_value: type[click.ClickException] = click.UsageError) -> dict[str, str]:
-    """The values of the option -c, with times in milliseconds and sizes in bytes.
-
-    :param bad_value: raised for a malformed time or size. Its class determines the exit status.
-    :raises click.UsageError: one is not NAME=VALUE.
-    """
-    pairs = [text.partition("=") for text in texts]
-    for name, equals, value in pairs:
-        if not name or not equals:
-            raise click.UsageError(f"-c {name}{equals}{value}: a config must be NAME=VALUE, such as retention.ms=3d")
-    try:
-        return {name: plain_number(name, value) for name, _, value in pairs}
-    except BadConfig as wrong:
-        raise bad_value(f"-c {wrong}") from None
 
 
 @click.command()
@@ -149,7 +134,7 @@ def _ago(row: Mapping[str, Any], name: str) -> Any:
     return f"{format_duration(row[name])} ago" if name.endswith("_s_ago") and row[name] is not None else row[name]
 
 
-def _row(info: Any, more: Mapping[str, Any]) -> dict[str, Any]:
+def _row(info: TopicInfo, more: Mapping[str, Any]) -> dict[str, Any]:
     """A topic's row. `more` is the nodes' report on it, which Kafka does not provide."""
     known = all(each.low >= 0 and each.high >= 0 for each in info.partitions)
     return {
@@ -229,7 +214,9 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
-def _tier_rows(client: NebulaClient, info: Any, configs: Mapping[str, Any]) -> dict[int, dict[str, int | None]]:
+def _tier_rows(
+    client: NebulaClient, info: TopicInfo, configs: Mapping[str, Config]
+) -> dict[int, dict[str, int | None]]:
     """`COLUMNS` for each partition of a tiered topic, with None for what is unknown. Empty for another topic."""
     if "remote.storage.enable" not in configs or configs["remote.storage.enable"].value != "true":
         return {}
@@ -327,7 +314,7 @@ def _is_protected(client: NebulaClient, name: str) -> bool:
     return False
 
 
-def _count_not_uploaded(client: NebulaClient, info: Any) -> int:
+def _count_not_uploaded(client: NebulaClient, info: TopicInfo) -> int:
     """The records of a tiered topic that are known to be only on the nodes' disks."""
     with suppress(ClientError):  # deleting a topic needs no permission to read its configs
         tiers = _tier_rows(client, info, client.topic_configs(info.name))

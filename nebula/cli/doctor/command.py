@@ -27,7 +27,6 @@ from nebula.cli.cluster import (
     ignored_http,
     together,
 )
-from nebula.cli.commands.upgrade import behind, has_first_release, upgrade_levels
 from nebula.cli.doctor.failures import FAILURE_CHECKS, failure_findings
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.kafka import examine
@@ -37,6 +36,7 @@ from nebula.cli.doctor.security import how_secured
 from nebula.cli.output import format_count, output_option, printable, show, slowly
 from nebula.cli.reports import cluster_report, fetch_report, further_report, leaving_out, reporter_id
 from nebula.cli.running import UNHEALTHY
+from nebula.cli.upgrade_state import behind, has_first_release, upgrade_levels
 from nebula.cluster.placement import DEFAULT_REPLICAS
 from nebula.errors.client import (
     AuthenticationFailed,

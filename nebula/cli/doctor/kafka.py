@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from nebula.addresses import text_of
 from nebula.cli.cluster import (
@@ -20,7 +20,7 @@ from nebula.errors.client import (
 )
 
 if TYPE_CHECKING:
-    from nebula.client import NebulaClient
+    from nebula.client import NebulaClient, Node
 
 SLOW_S = 0.5
 """A metadata response that takes longer counts as a fault."""
@@ -46,7 +46,7 @@ def examine(client: NebulaClient, foreign: bool = True) -> Iterator[Finding]:
     yield from _topics(client)
 
 
-def _advertised(node: Any) -> Finding:
+def _advertised(node: Node) -> Finding:
     """Check that the node's advertised address is reachable from this machine."""
     why, at = why_silent((node.host, node.port)), text_of((node.host, node.port))
     if why is not None:

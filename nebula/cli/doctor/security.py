@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.output import format_count
 from nebula.errors.words import join_names
+
+if TYPE_CHECKING:
+    from nebula.broker.cluster_secret.report_types import SecurityReport
 
 PAGE = "docs/security.md"
 CLOSED = 3
 """The stage of a node that speaks only to those with the secret."""
 
 
-def how_secured(reports: Mapping[str, Any]) -> Finding:
+def how_secured(reports: Mapping[str, SecurityReport]) -> Finding:
     """Describe the cluster's security in one sentence, with the next step.
 
     :param reports: the "security" report of each node that responded.
@@ -46,7 +49,7 @@ def how_secured(reports: Mapping[str, Any]) -> Finding:
     return _clients(having)
 
 
-def _replaced(reports: Mapping[str, Any]) -> Finding:
+def _replaced(reports: Mapping[str, SecurityReport]) -> Finding:
     """Several secrets count."""
     waits = {name: why for each in reports.values() for name, why in each["waits"].items()}
     if not waits:
@@ -60,7 +63,7 @@ def _replaced(reports: Mapping[str, Any]) -> Finding:
     return _warn(text, f"Start {away[0]}, or remove it: nebula members remove {away[0]}." if away else "Wait.")
 
 
-def _open(reports: Mapping[str, Any]) -> Finding:
+def _open(reports: Mapping[str, SecurityReport]) -> Finding:
     reached = sorted({each["reached_at"] for each in reports.values()} - {""})
     if reached:
         text = f"anyone who can reach {reached[0]} can read, change and delete all data (--insecure)"
@@ -71,7 +74,7 @@ def _open(reports: Mapping[str, Any]) -> Finding:
     return Finding("ok", "security", None, "not secured, but reachable only from this machine")
 
 
-def _clients(reports: Mapping[str, Any]) -> Finding:
+def _clients(reports: Mapping[str, SecurityReport]) -> Finding:
     """The nodes are secured. Are the clients?"""
     lax = sorted(name for name, each in reports.items() if not each["guarded"])
     if not lax:

@@ -6,7 +6,10 @@ So the operations of a storm, which have threads, can be the same as those of si
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+if TYPE_CHECKING:
+    from nebula.client import NebulaClient, Records
 
 T = TypeVar("T")
 
@@ -14,7 +17,7 @@ T = TypeVar("T")
 class AwaitedClient:
     """A blocking client whose methods can be awaited."""
 
-    def __init__(self, client: Any, timeout: float | None = None) -> None:
+    def __init__(self, client: NebulaClient | Records, timeout: float | None = None) -> None:
         """`timeout` limits each call, in seconds. With None, the call's own timeout or the client's default applies."""
         self._client = client
         self._limit = {} if timeout is None else {"timeout": timeout}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from datetime import datetime
-from typing import Any, Protocol, TypedDict
+from typing import TYPE_CHECKING, Any, Protocol, TypedDict
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.loop import NEVER, Loop, Promise
@@ -13,6 +13,9 @@ from nebula.client.core.values import LAST_TIME, RECENT_SECONDS, KeptTime, check
 from nebula.errors.client import ClientError, InvalidArgument, InvalidRecord, RecordTooLarge
 from nebula.model import TopicPartition
 from nebula.records.record import PlainRecord
+
+if TYPE_CHECKING:
+    from nebula.client.core.connections.connection import Connection
 
 
 @fields_in_help
@@ -235,8 +238,8 @@ class PartitionQueue:
         self.used: tuple[int, int] | None = None
         """The identity whose chain broke. The next one must differ."""
         self.pause_until = 0.0
-        self.node: Any = None
-        """The connection that `sent` went to."""
+        self.node: Connection
+        """The connection that `sent` went to. It is set when the first batch is sent."""
         self.serial = 0
         self.expires_at = NEVER
         """No batch expires before this time. It may be the deadline of a batch that is already settled."""

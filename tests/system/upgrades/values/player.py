@@ -111,7 +111,7 @@ def play(step: dict[str, Any]) -> dict[str, Any]:
 if __name__ == "__main__":
     steps = json.load(sys.stdin)
     shared = ["nebula.cli.records", "nebula.cli.topics", "nebula.cli.groups", "nebula.cli.schemas"]
-    shared += [f"nebula.cli.commands.{name}" for name in ("records", "topic_admin", "groups", "schemas")]  # since 0.7.0
+    shared += [f"nebula.cli.commands.{name}" for name in ("consume", "topic_admin", "groups", "schemas")]  # since 0.7.0
     if any("nebula sql" in step["text"] for step in steps):
         shared += ["nebula.tables.shapes", "duckdb", "pandas", "nebula.schemas.protobuf_schemas"]
     for name in shared:
