@@ -160,6 +160,8 @@ CONSOLE_POSITIONS: Level = NINTH
 Two nodes that support them use them at once."""
 JOB_STEERING: Level = NINTH
 """The peer calls that list and steer jobs, and resends of selected dead letters."""
+NEXT_JOBS_REQUEST: Level = NINTH
+"""Workers may send NextJobs, whose acknowledgements a later response confirms."""
 MOVES_WITHOUT_OFFSETS: Level = NINTH
 """Term markers carry the membership changes of all topics but the internal ones."""
 OWNED_RETRIES: Level = NINTH

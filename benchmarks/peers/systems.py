@@ -5,16 +5,26 @@ from __future__ import annotations
 import json
 import os
 import re
+import secrets
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import cached_property
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from nebula.broker.trust.authority import Authority
+from nebula.broker.trust.secret import read_secrets
 from nebula.native.builder import compiler_commands
 from nebula.ports import HostPort
 from nebula.testing.processes import ClusterFailed, eventually, free_base
@@ -59,6 +69,8 @@ class PeerSystem:
     warm_up_s = 0.5
     wrapper: tuple[str, ...] = ()
     """A command that runs each node's command."""
+    secured = False
+    """Whether clients and nodes use TLS."""
 
     def __init__(self, folder: Path, fsync: bool) -> None:
         """Its files go into `folder`.
@@ -100,6 +112,27 @@ class PeerSystem:
             )
         self._processes.append(process)
         return process
+
+    @cached_property
+    def tls_files(self) -> tuple[Path, ...]:
+        """The files with an authority, and with its certificate and key for 127.0.0.1."""
+        (secret := self.folder / "tls-secret").touch(0o600)
+        secret.write_text(secrets.token_hex(32))
+        authority = Authority(read_secrets(str(secret))[0], "benchmark")
+        certificate, key = authority.issue([x509.IPAddress(ip_address("127.0.0.1"))], datetime.now(UTC))
+        contents = authority.certificate.public_bytes(Encoding.PEM), certificate.public_bytes(Encoding.PEM), key
+        paths = tuple(self.folder / f"{name}.pem" for name in ("authority", "certificate", "key"))
+        for path, content in zip(paths, contents, strict=True):
+            path.write_bytes(content)
+        return paths
+
+    def tls_context(self) -> ssl.SSLContext | None:
+        return ssl.create_default_context(cafile=self.tls_files[0]) if self.secured else None
+
+    def connect(self, address: HostPort) -> socket.socket:
+        """A connection to a node, with TLS if the system is secured."""
+        link, context = socket.create_connection(address, 2), self.tls_context()
+        return link if context is None else context.wrap_socket(link, server_hostname=address[0])
 
     def _log(self, number: int) -> Path:
         return self.folder / f"{number}.log"
@@ -189,13 +222,18 @@ class NatsServers(PeerSystem):
         self.brokers = [("127.0.0.1", base + number) for number in range(self.size)]
         routes = ", ".join(f'"nats://127.0.0.1:{base + 1000 + number}"' for number in range(self.size))
         sync = "sync_interval: always" if self.fsync else ""
+        files = 'ca_file: "{}", cert_file: "{}", key_file: "{}"'.format(*self.tls_files) if self.secured else ""
+        client_tls, node_tls = (
+            f"tls {{ {files}{more} }}\n" if files else "" for more in (", handshake_first: true", "")
+        )
         for number in range(self.size):
             config = self.folder / f"n{number}.conf"
-            cluster = f'cluster {{ name: bench, listen: "127.0.0.1:{base + 1000 + number}", routes: [{routes}] }}\n'
+            listen = f'listen: "127.0.0.1:{base + 1000 + number}"'
+            cluster = f"cluster {{ name: bench, {listen}, routes: [{routes}]\n{node_tls} }}\n"
             config.write_text(
                 f'server_name: n{number}\nlisten: "127.0.0.1:{base + number}"\n'
                 f'jetstream {{ store_dir: "{self.folder}/n{number}"\n{sync} }}\n'
-                f"{cluster if self.size > 1 else ''}"
+                f"{client_tls}{cluster if self.size > 1 else ''}"
             )
             self.spawn(self.program(), "-c", config)
         stream = {"name": TOPIC, "subjects": [TOPIC], "num_replicas": self.size, "storage": "file"}
@@ -213,7 +251,7 @@ class NatsServers(PeerSystem):
     def _ask(self, call: str, body: dict[str, Any]) -> dict[str, Any]:
         """Call JetStream's API. :raises OSError: nobody answers yet. :raises LookupError: it refuses."""
         data = json.dumps(body).encode()
-        with socket.create_connection(("127.0.0.1", self._base), 2) as link, link.makefile("rb") as lines:
+        with self.connect(self.brokers[0]) as link, link.makefile("rb") as lines:
             head = f"PUB $JS.API.STREAM.{call}.{TOPIC} _I {len(data)}"
             link.sendall(f'CONNECT {{"verbose":false}}\r\nSUB _I 1\r\n{head}\r\n'.encode() + data + b"\r\n")
             for line in lines:
@@ -249,11 +287,18 @@ class RedisServers(PeerSystem):
             files = "--dir", folder, "--save", "", "--appendonly", "yes"
             sync = "--appendfsync", "always" if self.fsync else "no"
             role = ("--repl-diskless-sync-delay", 0) if port == base else ("--replicaof", host, base)
-            self.spawn(self.program(), "--bind", host, "--port", port, *files, *sync, *role)
+            self.spawn(self.program(), "--bind", host, *self._listener(port), *files, *sync, *role)
         self.wait("all replicas follow the primary", self._is_replicated)
 
+    def _listener(self, port: int) -> tuple[object, ...]:
+        if not self.secured:
+            return "--port", port
+        authority, certificate, key = self.tls_files
+        files = "--tls-ca-cert-file", authority, "--tls-cert-file", certificate, "--tls-key-file", key
+        return "--port", 0, "--tls-port", port, *files, "--tls-auth-clients", "no", "--tls-replication", "yes"
+
     def _is_replicated(self) -> bool:
-        with socket.create_connection(self.brokers[0], 2) as link, link.makefile("rb") as response:
+        with self.connect(self.brokers[0]) as link, link.makefile("rb") as response:
             link.sendall(b"INFO replication\r\nQUIT\r\n")
             return response.read().count(b"state=online") == self.size - 1
 
@@ -329,7 +374,6 @@ class NebulaServers(KafkaSpeaking):
     python = sys.executable
     workers = 1
     """Nodes on each of three machines."""
-    secured = False
     settings = {"LEADER_RETURN": "0"}
     records_a_second = 40_000
 
@@ -394,6 +438,9 @@ class SecuredServers(NebulaServers):
 
     def client(self) -> WireClient:
         return self._cluster.client(self._cluster.names[0])
+
+    def tls_context(self) -> ssl.SSLContext:
+        return ssl.create_default_context(cafile=self._cluster.trusted)
 
     @property
     def credentials(self) -> dict[str, str]:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from nebula.client.core.connections.network import Brokers
     from nebula.client.core.consuming.consumer import Consumer
     from nebula.client.core.loop import Promise
+    from nebula.client.lent_socket import LentSocket
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
@@ -116,6 +117,20 @@ class AsyncioSession(ClientSession):
                 _from_core(future, _settle, future, future.set_result, None)
 
         return wake, lambda: future
+
+    async def has_input(self, lent: LentSocket, wait_ms: int) -> bool:
+        loop = asyncio.get_running_loop()
+        future: asyncio.Future[bool] = loop.create_future()
+        try:
+            loop.add_reader(lent.descriptor, _settle, future, future.set_result, True)
+        except NotImplementedError:  # the default event loop of Windows
+            return False
+        timer = loop.call_later(wait_ms / 1000, _settle, future, future.set_result, False)
+        try:
+            return await future
+        finally:
+            timer.cancel()
+            loop.remove_reader(lent.descriptor)
 
     async def work(self, job: Callable[[], T]) -> T:
         return await asyncio.to_thread(job)

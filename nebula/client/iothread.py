@@ -73,6 +73,9 @@ class IOThread:
         """The buffer into which all connections receive. Allocating one of its size takes three system calls."""
         self.lent_sockets: set[socket.socket] = set()
         """The sockets that are not in the selector, because other threads use them."""
+        self.short_loans: dict[SocketLink, float] = {}
+        """The links whose borrowers read and write only while they hold `turn`, and until when each waits for input.
+        The first loop iteration after that takes the link back."""
         self._wakeups: list[Callable[[], object]] = []
         self._sleeping = False
         self._stopping = self._ended = self._started = self._forked = False
@@ -224,13 +227,16 @@ class IOThread:
     def _turn(self) -> None:
         loop, calls = self.loop, self.calls
         self._sleeping = True
-        due = loop.next_time()
+        with self.turn:  # a borrower may set a timer
+            due = loop.next_time()
         wait = MAX_SLEEP_S if due is None else due - time.monotonic()
         events = self.selector.select(0 if calls else wait if wait < MAX_SLEEP_S else MAX_SLEEP_S)
         self._sleeping = is_woken = False
         with self.turn:
             loop.now = time.monotonic()
             try:
+                if self.short_loans:
+                    self._end_short_loans()
                 for key, mask in events:
                     if key.data is None:
                         is_woken = True
@@ -253,6 +259,12 @@ class IOThread:
             for wake in self._wakeups:
                 wake()
             self._wakeups.clear()
+
+    def _end_short_loans(self) -> None:
+        for link, until in self.short_loans.copy().items():
+            if until <= self.loop.now:
+                del self.short_loans[link]
+                link.take_back()
 
     def _bug(self, error: BaseException) -> None:
         log.error("a bug in the client: %s", error, exc_info=error)
@@ -388,19 +400,24 @@ class SocketLink:
             if not would_block(failed):
                 self._thread.loop.soon(self._end, failed)
                 return
-        if out or self._mask != READABLE:
+        if out or self._mask & WRITABLE:
             self._watch(READABLE | (WRITABLE if out else 0), self._ready)
 
     # Lending the socket. Any thread that holds `IOThread.turn` may call these.
 
     def lend(self) -> LentSocket:
-        """Stop watching the socket of an idle connection. The core must not write to it before `take_back`."""
+        """Stop watching the socket of an idle connection. Until `take_back`, only a short loan allows `write`."""
         assert self._socket is not None
         if self._lent is None:
             self._unwatch()
             self._lent = LentSocket(self._socket)
             self._thread.lent_sockets.add(self._socket)
         return self._lent
+
+    def read_lent(self) -> None:
+        """Pass what has arrived to the receiver, unless the link was closed or taken back."""
+        if self._lent is not None:
+            self._read()
 
     def take_back(self, received: bytes = b"") -> None:
         """Continue where the borrower has stopped. `received` are the bytes that it has read and not handled."""

@@ -32,6 +32,7 @@ class LentSocket:
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
+        self.descriptor = sock.fileno()
         self.has_input = input_waiter(sock)
         """Waits for up to so many milliseconds. Input before a request means that the node has closed the socket."""
         self.unsent: Buffer = b""

@@ -146,6 +146,7 @@ class SettingArguments(TypedDict, total=False):
     registry_token: str | Callable[[], str]
     registry_ssl_context: SSLContext | None
     tracing: Tracing
+    sync_each_job: bool
 
 
 class ConsumeArguments(TypedDict, total=False):

@@ -25,6 +25,7 @@ from nebula.client.direct_publish import MAX_WAIT_MS, DirectPublisher
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.client.host import ClientHost, FutureTarget
 from nebula.client.iothread import GaveUp, IOThread
+from nebula.client.lent_socket import LentSocket
 from nebula.errors.client import ClientClosed, DeliveryUnknown, MadeBeforeFork, TransactionMisuse
 from nebula.errors.words import format_count
 
@@ -128,6 +129,10 @@ class ClientSession(ClientHost):
 
         (lock := threading.Lock()).acquire()
         return lock.release, wait
+
+    async def has_input(self, lent: LentSocket, wait_ms: int) -> bool:
+        """Wait until a socket is readable. False: it was not within `wait_ms`."""
+        return bool(lent.has_input(wait_ms))
 
     async def work(self, job: Callable[[], T]) -> T:
         return job()

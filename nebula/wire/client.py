@@ -7,11 +7,11 @@ Otherwise the two sides are out of sync, and the connection must be closed.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, cast
 
 from nebula.model import Buffer, DecodeError, NebulaError
-from nebula.wire import API_VERSIONS, INT, LOWEST, SERVED, decode_response, encode_request, errors
+from nebula.wire import API_VERSIONS, INT, LOWEST, SERVED, decode_response, encode_request, errors, next_jobs
 from nebula.wire.frames import FrameReader
 
 if TYPE_CHECKING:
@@ -97,6 +97,14 @@ class ClientConnection:
         """Note that the request with the latest correlation ID is in flight."""
         self._waiting.append((self._serial, api_key, version, token))
 
+    def send_next_jobs(
+        self, must_store: bool, max_jobs: int, accepted: Iterable[next_jobs.AcceptedRange], token: Any
+    ) -> list[Buffer]:
+        """Encode a NextJobs request. The body of its response has the one field `jobs`."""
+        self._serial = self._serial + 1 & 0x7FFFFFFF
+        self._waiting.append((self._serial, next_jobs.NEXT_JOBS, 0, token))
+        return [next_jobs.encode_request(self._serial, must_store, max_jobs, accepted)]
+
     def receive(self, frame: memoryview) -> tuple[Any, int, dict[str, Any]] | list[Buffer] | None:
         """Handle one frame, and return the response as (token, version, body).
 
@@ -112,6 +120,8 @@ class ClientConnection:
             raise DecodeError(f"the broker's response does not match request {correlation_id}")
         if not self.ready:
             return self._agree(version, frame)
+        if api_key == next_jobs.NEXT_JOBS:
+            return token, version, {"jobs": next_jobs.decode_response(frame)}
         return token, version, decode_response(api_key, version, frame)[1]
 
     def _agree(self, version: int, frame: memoryview) -> list[Buffer] | None:

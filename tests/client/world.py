@@ -18,7 +18,7 @@ from nebula.client.core.settings import Settings
 from nebula.errors.client import ClientError, ConnectionLost, ConnectionRefused
 from nebula.records.batch import read_header
 from nebula.records.record import read_records
-from nebula.wire import errors
+from nebula.wire import errors, next_jobs
 from nebula.wire.frames import FrameReader
 from tests.support.apis import Api
 
@@ -51,7 +51,14 @@ class FakeLink:
         if not self.open or self.address in self.world.silent:
             return
         for frame in self._reader.feed(data):
-            self.world.request(self, wire.decode_request(frame))
+            if frame[:4] == next_jobs.PREFIX:
+                correlation_id, must_store, _jobs, accepted = next_jobs.decode_request(frame)
+                response = next_jobs.encode_response(
+                    correlation_id, self.world.on_next_jobs(self, must_store, accepted)
+                )
+                self.world.loop.at(self.world.loop.now + LATENCY, self._receive, response)
+            else:
+                self.world.request(self, wire.decode_request(frame))
 
     def answer(self, request: wire.Request, body: Body, after: float = LATENCY) -> None:
         chunks = wire.encode_response(request.api_key, request.version, request.correlation_id, body)
@@ -125,6 +132,7 @@ class World:
         self.requests: list[tuple[int, wire.Request]] = []
         self.on_request: Callable[[FakeLink, wire.Request], bool] = lambda _link, _request: False
         """Called for each request. It returns True if it has answered the request itself."""
+        self.on_next_jobs: Callable[..., list[next_jobs.PartitionJobs]] = lambda _link, _must_store, _accepted: []
         self.answers: dict[int, Callable[[wire.Request], Body]] = {}
         """More calls, by API key."""
         self.features: dict[str, int] = {}

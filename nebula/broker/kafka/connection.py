@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple, Protocol
 
 from cryptography import x509
+from twisted.internet.defer import Deferred
 
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.replicas.commit_budget import BudgetAccount
@@ -15,9 +16,11 @@ from nebula.model import Buffer, InvalidBatch
 from nebula.native.reference import SEQUENCES
 from nebula.records.batch import Header, read_header
 from nebula.wire import bodies, errors
+from nebula.wire.next_jobs import AcceptedRange, PartitionJobs
 
 ANONYMOUS = "User:ANONYMOUS"
 """The principal of unauthenticated clients."""
+HandleNextJobs = Callable[[bool, int, Iterable[AcceptedRange]], list[PartitionJobs] | Deferred[list[PartitionJobs]]]
 
 
 class Caller(NamedTuple):
@@ -61,6 +64,8 @@ class KafkaConnection(Protocol):
     """The recently rejected batches of this connection's idempotent producers."""
     fetch_session: Session | None
     """The partitions of its latest fetch."""
+    next_jobs: HandleNextJobs | None
+    """The handler of its NextJobs requests; None until a ShareFetch has allowed them."""
     account: BudgetAccount
     """The connection's part of the commit budget."""
     software: str

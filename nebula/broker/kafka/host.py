@@ -72,6 +72,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.cluster.groups import Rebalance
+from nebula.wire.next_jobs import NEXT_JOBS
 
 
 class ServiceHost:
@@ -141,6 +142,7 @@ class ServiceHost:
             memory=self.memory,
             response_memory=self._responses,
             budget=self.budget,
+            step_down_after_pause=replicas.step_down_after_pause,
         )
         self._idle = IdleClients(self.server.connections, settings.client_idle, reactor)
         self.transactions.serve_peers()
@@ -289,4 +291,4 @@ class ServiceHost:
         yield from self._fast_path.samples() if self._fast_path is not None else [("nebula_lane_publishes", (), 0)]
         yield "nebula_publishes_waiting", (), self.budget.waiting
         for api, timing in sorted(self.server.timings.items()):
-            yield "nebula_request_seconds", (CALLS[api].name,), timing
+            yield "nebula_request_seconds", ("next_jobs" if api == NEXT_JOBS else CALLS[api].name,), timing

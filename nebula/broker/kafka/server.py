@@ -38,7 +38,7 @@ from nebula import wire
 from nebula.broker.disk.descriptors import max_client_connections
 from nebula.broker.disk.system import descriptor_limit
 from nebula.broker.kafka.client_sockets import ClientSockets, ProduceShortcut, ResponseSlot, WritableTopics
-from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, RefusedBatches
+from nebula.broker.kafka.connection import ANONYMOUS, Caller, ConnectionAuthentication, HandleNextJobs, RefusedBatches
 from nebula.broker.kafka.connection_limits import UNTAKEN_MS, WAITS, ConnectionLimits, limit_silence
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
@@ -55,9 +55,10 @@ from nebula.broker.replicas.commit_budget import BudgetAccount, CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.compat.arguments import renamed_argument
 from nebula.model import Buffer, DecodeError
-from nebula.wire import API_VERSIONS, errors
+from nebula.wire import API_VERSIONS, errors, next_jobs
 from nebula.wire.fast_produce import SingleBatchReader
 from nebula.wire.frames import UnexpectedHTTP
+from nebula.wire.next_jobs import NEXT_JOBS, PartitionJobs
 
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
@@ -99,6 +100,7 @@ class ClientProtocol(FramedProtocol):
         self.account = BudgetAccount()
         self.software = ""
         self.fetch_session: Session | None = None
+        self.next_jobs: HandleNextJobs | None = None
         self.writable = WritableTopics()
         """The topics that the client is known to be allowed to write to (`client_sockets.py`)."""
         self.max_responses = MAX_PENDING_RESPONSES
@@ -187,6 +189,7 @@ class ClientProtocol(FramedProtocol):
         """Release everything that the connection holds."""
         self.open = False
         self._server.connections.leave(self)
+        self.next_jobs = None
         self.row.clear()
         self._later.clear()
         self._server.request_memory.release(self)
@@ -331,6 +334,8 @@ class ClientProtocol(FramedProtocol):
                 and self._server.produce_shortcut.try_append(self, single)
             ):
                 return
+        elif self.next_jobs is not None and frame[:4] == next_jobs.PREFIX:
+            return self._take_next_jobs(frame, self.next_jobs)
         try:
             request = wire.decode_request(frame)
         except wire.UnsupportedVersion as unsupported:
@@ -351,6 +356,24 @@ class ClientProtocol(FramedProtocol):
             outcome.addCallbacks(self._answered, self._failed, (response, request), {}, (request,))
         else:
             self._answered(outcome, response, request)
+
+    def _take_next_jobs(self, frame: memoryview, handle: HandleNextJobs) -> None:
+        try:
+            correlation_id, must_store, max_jobs, accepted = next_jobs.decode_request(frame)
+        except DecodeError as error:
+            return self.frame_error(error)
+        response = self.queue_response(ResponseSlot(self))
+        response.api = NEXT_JOBS
+        self._server.step_down_after_pause()
+        jobs = handle(must_store, max_jobs, accepted)
+        if isinstance(jobs, list):
+            self._send_jobs(jobs, response, correlation_id)
+        else:
+            request = wire.Request(NEXT_JOBS, 0, correlation_id, None, {})
+            jobs.addCallback(self._send_jobs, response, correlation_id).addErrback(self._failed, request)
+
+    def _send_jobs(self, jobs: list[PartitionJobs], response: ResponseSlot, correlation_id: int) -> None:
+        self._fill(response, [next_jobs.encode_response(correlation_id, jobs)])
 
     def wait_for_budget(self, size: int) -> None:
         """Read nothing more until the commit budget admits the next request, which has `size` bytes.
@@ -440,6 +463,15 @@ class ClientProtocol(FramedProtocol):
             except Exception:
                 self._failed(Failure(), request)
                 return
+        self._fill(response, chunks)
+        if request.api_key == FETCH and self.open:
+            self.writable.is_fetching = True
+            self._server.sockets.offer(self)
+        elif self.writable.identity and self.open and request.version >= BEFORE_FIRST_BATCH.get(request.api_key, inf):
+            self._server.sockets.offer(self)
+
+    def _fill(self, response: ResponseSlot, chunks: list[Buffer]) -> None:
+        """Complete a response, and count its memory."""
         size = sum(map(len, chunks))
         self._unsent += size
         self._largest = max(self._largest, size)
@@ -448,11 +480,6 @@ class ClientProtocol(FramedProtocol):
         if self._unsent > self.high_water:
             self._hold()
         response.fill(chunks)
-        if request.api_key == FETCH and self.open:
-            self.writable.is_fetching = True
-            self._server.sockets.offer(self)
-        elif self.writable.identity and self.open and request.version >= BEFORE_FIRST_BATCH.get(request.api_key, inf):
-            self._server.sockets.offer(self)
 
     def _failed(self, failure: Failure, request: wire.Request) -> None:
         """Close the connection after a bug, an undecodable request, or an error with acks=0,
@@ -637,6 +664,7 @@ class NodeServer(Factory):
         memory: MemoryLimits | None = None,
         response_memory: ResponseMemory | None = None,
         budget: CommitBudget | None = None,
+        step_down_after_pause: Callable[[], object] = bool,
         everyday: ProduceShortcut | None = None,
         lanes: FastPath | None = None,
         log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] | None = None,
@@ -644,6 +672,7 @@ class NodeServer(Factory):
         """`dispatch` handles all requests except the common-case produce requests that `produce_shortcut` accepts.
 
         :param begin_authentication: starts authentication on each connection that needs it.
+        :param step_down_after_pause: is called before NextJobs, which does not pass through `dispatch`.
 
         `everyday`, `lanes` and `log_in` are the deprecated names of `produce_shortcut`,
         `fast_path` and `begin_authentication`.
@@ -654,6 +683,7 @@ class NodeServer(Factory):
             "log_in", log_in, "begin_authentication", begin_authentication, since="0.3.0"
         )
         self.reactor = reactor
+        self.step_down_after_pause = step_down_after_pause
         self.waiting_clients = SlicedQueue(reactor)
         """The connections with requests that were read, and wait for a time slice."""
         self.memory = memory or MemoryLimits()
@@ -661,7 +691,7 @@ class NodeServer(Factory):
         self.response_memory = response_memory or ResponseMemory(reactor, self.memory.responses)
         self.budget = budget or CommitBudget(reactor)
         self.connections = ConnectionLimits(max_client_connections(descriptor_limit())) if limits is None else limits
-        self.timings: dict[int, Histogram] = {api: Histogram() for api in wire.SERVED}
+        self.timings: dict[int, Histogram] = {api: Histogram() for api in (*wire.SERVED, NEXT_JOBS)}
         self.sockets = ClientSockets(reactor, produce_shortcut, fetches, fast_path, self.budget)
         if fast_path is not None:
             self.share_with(fast_path)

@@ -9,6 +9,7 @@ Rules:
 4. A fetch that waits when its session ends gets no records.
 5. While a stopping node closes its connections, fetches do not wait and get no records. Their acknowledgements are
    still stored and confirmed.
+6. The acknowledgements of NextJobs are stored at once when their session ends, or the node begins to stop.
 """
 
 from __future__ import annotations
@@ -71,6 +72,13 @@ class ShareSession:
         self.steady: ShortPath | None = None
         self.wakes: dict[Callable[[], None], None] = {}
         """For each fetch that waits on the general path, the call that attempts it again."""
+        self.unstored: dict[LedSharePartition, None] = {}
+        """The partitions in which NextJobs has applied acknowledgements that may be only in memory."""
+
+    def store_acknowledgements(self) -> list[Deferred[int]]:
+        """Begin to store the acknowledgements of NextJobs. Returns the error code of each partition's write."""
+        unstored, self.unstored = self.unstored, {}
+        return [led.persist() for led in unstored]
 
     def advance(self) -> None:
         """Expect the next request."""
@@ -179,8 +187,10 @@ class ShareSessions:
         self.is_delivering = False
         for session in list(self._sessions.values()):
             session.wake_fetches()
+            session.store_acknowledgements()
 
     def _forget(self, session: ShareSession) -> None:
         self._size -= len(session.partitions)
         session.connection.at_close.discard(session.ended)
         session.wake_fetches()
+        session.store_acknowledgements()

@@ -145,6 +145,11 @@ class Loop:
                 promise.reject(ClientClosed())
             self.run(now)
 
+    @property
+    def has_calls(self) -> bool:
+        """Whether calls are queued for the next iteration."""
+        return bool(self._ready)
+
     def next_time(self) -> float | None:
         """When the next iteration is due; None if none is scheduled."""
         if self._ready:

@@ -176,3 +176,7 @@ class Settings:
     tracing: Tracing = False
     """True: create OpenTelemetry spans with the global tracer provider, and pass their context in record headers.
     Or a tracer provider to use instead. It needs the extra `tracing`."""
+
+    sync_each_job: bool = False
+    """True: a queue's worker gets the next job only when its finished ones are on disk. Otherwise up to 10 ms of
+    finished jobs run again if the worker and the leader crash together."""

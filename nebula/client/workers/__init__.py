@@ -5,5 +5,6 @@ Like `nebula.client.base`, this is written once for all three clients. A job pas
 - `methods`: the public methods. They check their arguments, and run a pool.
 - `pool`: takes jobs from a source, and ends each attempt with an outcome.
 - `handler`: one call of the program's handler.
+- `direct`: lets a lone handler fetch its next job itself.
 - `letters`: publishes dead letters.
 """

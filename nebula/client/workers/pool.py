@@ -18,6 +18,7 @@ from nebula.client.core.jobs.source import JobSource, SourceOptions
 from nebula.client.core.records.building import Message, is_decoding_error
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
+from nebula.client.workers.direct import DirectFetcher
 from nebula.client.workers.handler import Handler, HandlerSlot, WorkerFault, in_new_context, traceback_of
 from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, InvalidArgument, TransactionMisuse
 
@@ -76,6 +77,7 @@ class HandlerPool:
     """One worker."""
 
     _source: JobSource
+    _direct: DirectFetcher | None
     _topics: frozenset[str]
     """The names and patterns that the program has subscribed to."""
 
@@ -117,6 +119,7 @@ class HandlerPool:
         self._source = source = await host.run(
             lambda deadline: host.core.job_source(topics, deadline, given, options), None, lambda made: made.stop()
         )
+        self._direct = DirectFetcher.of(host, source)
         try:
             await self._serve(options.concurrency)
         except GeneratorExit:  # its event loop is gone, so nothing can be awaited
@@ -182,6 +185,8 @@ class HandlerPool:
 
     async def _wait_for_job(self) -> FetchedJob[Any] | None:
         """Wait for a job and take it. None: the worker stops."""
+        if self._direct is not None and (job := await self._direct.next_job()) is not None:
+            return job
         while not self._source.is_stopping:
             wake, wait = self._host.wakeup()
             if self._source.notify_when_ready(wake):

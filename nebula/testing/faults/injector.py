@@ -144,13 +144,14 @@ class FaultInjector:
         """The record of the `FaultRun` in progress."""
 
     def attach(self, node: NebulaNode) -> None:
-        """Intercept a node's requests from now on. Its clients leave the fast path."""
+        """Intercept a node's requests from now on. Its clients leave the fast path, and NextJobs is refused."""
         self._nodes[node.settings.node], server = node, node.server
         server.dispatch = partial(self._dispatch, node)
         server.produce_shortcut = None
         server.sockets.offer = lambda connection: None  # type: ignore[method-assign]
-        for connection in list(server.connections):
-            cast(ClientProtocol, connection).detach()
+        for connection in cast("list[ClientProtocol]", list(server.connections)):
+            connection.detach()
+            connection.next_jobs = lambda *_request: []
 
     def detach(self, node: NebulaNode) -> None:
         """Undo `attach`."""
@@ -193,6 +194,7 @@ class FaultInjector:
     def _dispatch(self, node: NebulaNode, received: wire.Request, caller: Caller) -> Any:
         if caller.client_id == OWN_CLIENT:
             return node.broker.calls.dispatch(received, caller)
+        received.body.pop("next_jobs", None)
         request = ClientRequest(node, received, caller)
         if application := self._sender(request):
             application.requests[caller.client_id or ""] = request

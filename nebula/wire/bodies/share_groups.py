@@ -116,6 +116,7 @@ class ShareFetchRequest(TypedDict, total=False):
     is_worker: bool
     accepts_late: bool
     may_block: bool
+    next_jobs: bool
 
 
 class ShareFetchResponseCurrentLeader(TypedDict, total=False):
@@ -172,6 +173,7 @@ class ShareFetchResponse(TypedDict, total=False):
     accepts_late: bool
     no_dead_letter_topic: bool
     probed: bool
+    next_jobs: bool
     restrictions: int
     pause_end_ms: int
 

@@ -17,6 +17,7 @@
 - `accepts_late`: the member sends, and the broker knows, `lock_lost`: accept these records although their locks may be
   gone. For such a worker, only a record that was in a crash counts as a `last_try`.
 - `probed`: `last_try` is valid although such a worker has asked for no records. Nebula 0.5.0 does not check it then.
+- `next_jobs`: the member wants to continue with NextJobs (`nebula.wire.next_jobs`), and the broker allows it.
 """
 
 TEXT = """
@@ -91,6 +92,7 @@ request 78 ShareFetch 0 served 1-2
   is_worker bool 0+ tag 10002 0+
   accepts_late bool 0+ tag 10003 0+
   may_block bool 0+ tag 10004 0+
+  next_jobs bool 0+ tag 10010 0+
 response 78 ShareFetch 0
   throttle_time_ms int32
   error_code int16
@@ -127,6 +129,7 @@ response 78 ShareFetch 0
   accepts_late bool 0+ tag 10003 0+
   no_dead_letter_topic bool 0+ tag 10004 0+
   probed bool 0+ tag 10005 0+
+  next_jobs bool 0+ tag 10010 0+
   restrictions int8 0+ tag 10020 0+
   pause_end_ms int64 0+ tag 10021 0+
 request 79 ShareAcknowledge 0 served 1-2

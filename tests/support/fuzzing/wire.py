@@ -22,6 +22,7 @@ from nebula.raft import messages as raft
 from nebula.records.batch import CRC_FROM, HEADER_SIZE, LENGTH_FROM, check_produced
 from nebula.records.compression import compress, decompress
 from nebula.records.record import build_batch, read_records
+from nebula.wire import next_jobs
 from nebula.wire.fast_produce import SingleBatchReader
 from nebula.wire.frames import FrameReader
 from tests.support.fuzzing.inputs import Parser
@@ -81,6 +82,8 @@ def _parsers() -> dict[str, Parser]:
             [struct.pack(">i", len(r)) + r for r in REQUESTS[:9]]),
         "request": Parser(lambda data: wire.decode_request(memoryview(data)), REQUESTS),
         "publish": Parser(_single, [r for r in REQUESTS if r[:2] == b"\0\0"]),
+        "next jobs": Parser(lambda data: list(next_jobs.decode_request(memoryview(data))[3]),
+            [next_jobs.encode_request(count, True, 1, [(bytes(16), 0, 1, 2)] * count)[4:] for count in (0, 1, 3)]),
         "batch": Parser(_produced,
             [bytes(build_batch(records)), *(bytes(build_batch(records, codec=c)) for c in range(1, 5))]),
         "records": Parser(_records, [bytes(build_batch(records, codec=c)) for c in range(5)]),

@@ -10,10 +10,12 @@ from nebula.broker.coordinators.transaction_coordinators import TransactionCoord
 from nebula.broker.coordinators.transaction_markers import MarkerWriter
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.coordinators.verified_partitions import VerifiedPartitions
+from nebula.broker.kafka.apis.next_jobs import NextJobsHandler
 from nebula.broker.kafka.apis.share_fetch import ShareFetchAttempts
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.connection import RefusedBatches
 from nebula.broker.replicas.tail_reader import TailReader
+from nebula.client.core.jobs.queue.next_jobs import NextJobsSender
 from nebula.client.core.producing.transactions import ClientTransactions
 from nebula.cluster.shares import SharePartition
 from nebula.cluster.transactions.delegation import Delegation
@@ -136,5 +138,11 @@ COORDINATORS = (
     Mutant("a queue's coordinator keeps part of a batch that was refused",
            ShareStateShard._stored, "reversed(changes)", "changes",
            (Test(f"{QUEUES}.StateTests.test_a_refused_batch"),)),
+    Mutant("NextJobs confirms a failed write",
+           NextJobsHandler._stored, "not any(codes)", "True",
+           (Test("broker.kafka.apis.test_next_jobs.ConfirmationTests"),)),
+    Mutant("a worker forgets acknowledgements that are only in the leader's memory",
+           NextJobsSender._received, "if self._must_store:", "if True:",
+           (Test("client.test_next_jobs"),)),
 )
 # fmt: on

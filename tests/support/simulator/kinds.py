@@ -30,6 +30,7 @@ from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.plain_producers import PlainProducersWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
 from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
+from tests.support.simulator.cluster.short_jobs import ShortJobsWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
 from tests.support.simulator.cluster.under_load import (
     BulkLoadWorld,
@@ -107,6 +108,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
         seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
     ),
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
+    "short jobs": ShortJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),
     "jobs of Celery with early acknowledgement": lambda seed: JobWorld(seed, EarlyCeleryWorker, size=1 + seed % 2 * 2),

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.coordinators.share_delivery import FetchLimits, acquire_new_records
 from nebula.broker.coordinators.share_queue import TopicIdIndex
+from nebula.broker.kafka.apis.next_jobs import offer_next_jobs
 from nebula.broker.kafka.apis.share_fetch import ShareApi, ShareFetchAttempts
 from nebula.broker.kafka.apis.share_rows import NO_ERROR, AcknowledgementOutcome, fetch_limits, may_delay, records_row
 from nebula.broker.kafka.connection import Caller
@@ -35,6 +36,10 @@ class SteadyShareApi(ShareApi):
     def share_fetch(
         self, body: bodies.ShareFetchRequest, version: int, caller: Caller
     ) -> Deferred[bodies.ShareFetchResponse]:
+        done = self._fetch(body, caller)
+        return done.addCallback(offer_next_jobs, self, body, caller) if body.get("next_jobs") else done
+
+    def _fetch(self, body: bodies.ShareFetchRequest, caller: Caller) -> Deferred[bodies.ShareFetchResponse]:
         session, now = self.share_sessions.find(body["group_id"] or "", body["member_id"] or ""), self.shares.now()
         if session is not None and session.checked is not None and not self.quotas.on:
             steady = session.steady = session.steady or SteadyMember(self, session)

@@ -42,6 +42,7 @@ from nebula.levels import LEVEL_FEATURE
 from nebula.model import Buffer, DecodeError, NebulaError
 from nebula.wire import errors
 from nebula.wire.client import ClientConnection, NotServed
+from nebula.wire.next_jobs import NEXT_JOBS, AcceptedRange, PartitionJobs
 from nebula.wire.scram import sasl_prepare
 
 if TYPE_CHECKING:
@@ -73,6 +74,19 @@ class PendingRequest(Promise[NodeResponse[Any]]):
 
     api_key: int
     deadline: float
+
+
+class PendingNextJobs:
+    """The receiver of a session's NextJobs responses. Unlike a promise, it calls back at once, and can be reused."""
+
+    api_key = NEXT_JOBS
+    deadline = 0.0
+
+    def __init__(self, on_jobs: Callable[[list[PartitionJobs]], None], reject: Callable[[ClientError], None]) -> None:
+        self._on_jobs, self.reject = on_jobs, reject
+
+    def resolve(self, response: NodeResponse[Any]) -> None:
+        self._on_jobs(response.body["jobs"])
 
 
 class Connection:
@@ -116,7 +130,7 @@ class Connection:
         self.recall: Callable[[], Promise[None]] | None = None
         """Set while the socket is lent: asks for it, and resolves when it is back."""
         self._authenticates_at_once = bool(sasl_versions)
-        self._waiters: deque[PendingRequest] = deque()
+        self._waiters: deque[PendingRequest | PendingNextJobs] = deque()
         self._versions: dict[tuple[int, int | None], int] = {}
         """The results of `version`, while the connection is usable."""
         self.unconfirmed_bytes = 0
@@ -250,6 +264,16 @@ class Connection:
         self._waiters.append(promise)
         if self._timer is None:
             self._look_later(self._loop.now + timeout, self._waits_until)
+
+    def send_next_jobs(
+        self, must_store: bool, max_jobs: int, accepted: list[AcceptedRange], pending: PendingNextJobs
+    ) -> None:
+        """Send a NextJobs request. The connection must be `usable`, and its last fetch must not have waited."""
+        pending.deadline = self._loop.now + self._settings.request_timeout
+        self._waiters.append(pending)
+        if self._timer is None:
+            self._look_later(pending.deadline)
+        self.link.write(self._wire.send_next_jobs(must_store, max_jobs, accepted, pending))
 
     def _expect_response(self, wait_s: float) -> None:
         """Begin to count the node's silence. A fetch that may wait for longer than a stall counts from its end."""

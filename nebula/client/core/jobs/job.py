@@ -9,6 +9,7 @@ from typing import Generic, NamedTuple, TypeVar
 from nebula.client.core.records.building import Message, with_attempt
 
 PartitionT = TypeVar("PartitionT")
+NOT_STARTED = float("-inf")
 
 
 class JobState(Enum):
@@ -88,7 +89,18 @@ class NextAttempt(NamedTuple):
 class FetchedJob(Generic[PartitionT]):
     """One record in a worker."""
 
-    __slots__ = ("delay", "history", "key", "message", "number", "outcome", "partition", "record", "state")
+    __slots__ = (
+        "delay",
+        "history",
+        "key",
+        "message",
+        "number",
+        "outcome",
+        "partition",
+        "record",
+        "started_at",
+        "state",
+    )
 
     def __init__(self, record: Message, partition: PartitionT, key: Hashable) -> None:
         self.record = record
@@ -105,6 +117,8 @@ class FetchedJob(Generic[PartitionT]):
         self.state = WAITING
         self.outcome: JobOutcome | None = None
         """Set when the job is settled."""
+        self.started_at = NOT_STARTED
+        """When the latest attempt of a queue's job began."""
         self.delay = 0.0
         """Seconds for which the queue withholds the job if it is released."""
 

@@ -325,6 +325,7 @@ class ShareFetcher:
         records: int,
         wait_s: float,
         last_tries: int,
+        next_jobs: bool = False,
     ) -> bodies.ShareFetchResponse:
         """Send one ShareFetch, take its records, and return its response. :raises ClientError: it failed."""
         session, settings = self._sessions[leader], self._cluster.settings
@@ -350,6 +351,8 @@ class ShareFetcher:
             "topics": cast("list[bodies.ShareFetchRequestTopics]", acknowledgement_rows(rows)),
             "forgotten_topics_data": _forgotten(session.known - here.keys()),
         }
+        if next_jobs:
+            body["next_jobs"] = True
         response = await self._ask(leader, session, SHARE_FETCH, body, wait_s)
         # If the request before this one has failed, this one has begun a session that has only the
         # partitions in `rows`.

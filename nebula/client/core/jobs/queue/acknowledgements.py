@@ -11,6 +11,7 @@ from nebula.client.core.loop import HostLock
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.client.core.shares.session import ACCEPT, REJECT, RELEASE, SharePosition
 from nebula.model import Offset, TopicPartition
+from nebula.wire.next_jobs import AcceptedRange
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -31,13 +32,17 @@ class JobPosition(SharePosition):
         """For each unfinished job, when its lock was last taken or renewed."""
         self.outcomes: dict[Offset, bodies.ShareAcknowledgeRequestAcknowledgementBatches] = {}
         """The acknowledgements to send."""
+        self.unstored: list[Offset] = []
+        """The jobs that NextJobs has accepted, which the leader may have only in memory."""
+        self.oldest_start = math.inf
+        """The earliest start among the finished jobs that no request has asked the leader to store."""
 
     @property
     def finished(self) -> bool:
-        return not self.locked and not self.outcomes
+        return not (self.locked or self.outcomes or self.unstored)
 
     def drop(self) -> None:
-        self.locked, self.outcomes = {}, {}
+        self.locked, self.outcomes, self.unstored, self.oldest_start = {}, {}, [], math.inf
 
     @property
     def only_accepts(self) -> bool:
@@ -45,11 +50,27 @@ class JobPosition(SharePosition):
         return countOf(self.outcomes.values(), ACCEPTED) == len(self.outcomes)
 
     def batches(self) -> list[bodies.ShareAcknowledgeRequestAcknowledgementBatches]:
-        """Remove the acknowledgements and return them in order."""
+        """Remove the acknowledgements and return them in order, with those that are not stored."""
+        if self.unstored:
+            self.resend_unstored()
+        self.oldest_start = math.inf
         only_accepts, outcomes, self.outcomes = self.only_accepts, self.outcomes, {}
         if outcomes and only_accepts and (last := max(outcomes)) - (first := min(outcomes)) < len(outcomes):
             return [{"first_offset": first, "last_offset": last, **ACCEPTED}]
         return joined(outcomes)
+
+    def accepted_ranges(self) -> list[AcceptedRange]:
+        """Return the acknowledgements for NextJobs, and keep them as not stored. All of them must accept."""
+        outcomes, self.outcomes, (topic_id, number) = self.outcomes, {}, self.identity
+        self.unstored += outcomes
+        if (last := max(outcomes)) - (first := min(outcomes)) < len(outcomes):
+            return [(topic_id, number, first, last)]
+        return [(topic_id, number, each["first_offset"], each["last_offset"]) for each in joined(outcomes)]
+
+    def resend_unstored(self) -> None:
+        """Have the next request accept the jobs again that are not stored."""
+        self.outcomes |= dict.fromkeys(self.unstored, ACCEPTED)
+        self.unstored = []
 
 
 def unfinished_acknowledgement(job: QueueJob) -> bodies.ShareAcknowledgeRequestAcknowledgementBatches:

@@ -8,14 +8,15 @@ its lock was lost.
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Iterable
-from itertools import filterfalse, groupby
+from itertools import filterfalse, groupby, starmap
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE
-from nebula.client.core.consuming.positions import NO_LIMIT
+from nebula.client.core.consuming.positions import NO_LIMIT, measure_whole_batches
 from nebula.client.core.jobs.job import FINISHED
 from nebula.client.core.jobs.queue.acknowledgements import (
     ACCEPTED,
@@ -24,8 +25,10 @@ from nebula.client.core.jobs.queue.acknowledgements import (
     joined,
     unfinished_acknowledgement,
 )
+from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S, NextJobsSender
 from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobScheduler, JobSession
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
+from nebula.client.core.records.building import Message, SharedMessage, delivered, read
 from nebula.client.core.shares.member import ShareGroupConsumer
 from nebula.client.core.shares.session import (
     ACCEPT,
@@ -42,7 +45,7 @@ from nebula.client.core.shares.session import (
 )
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, CorruptRecords, from_kafka
 from nebula.errors.words import format_count
-from nebula.model import InvalidBatch, Offset, TopicPartition
+from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import LACKS_SLOTS
 
@@ -55,6 +58,8 @@ LEADER_CHECK_S = 0.5
 """The longest time for which a worker with prefetched jobs does not ask their leader, and so would not notice a new
 one.
 """
+RESEND_AFTER_S = 2 * MAX_UNSTORED_S
+"""The age of a job from which its acknowledgement no longer waits for a NextJobs request to have it stored."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
 _PARTITION = attrgetter("partition", "record.topic")
 _ACKNOWLEDGING, _FINISHED, _ERROR, _OFFSET = map(attrgetter, ("acknowledging", "finished", "error", "offset"))
@@ -70,6 +75,8 @@ class JobFetcher(ShareFetcher):
     positions: dict[TopicPartition, JobPosition]  # type: ignore[assignment]
     _sessions: dict[int, JobSession]  # type: ignore[assignment]
     receiver: JobReceiver
+    uses_next_jobs = False
+    """Whether the worker wants NextJobs, whose acknowledgements a later response confirms."""
     _scheduler: JobScheduler | None = None
     """None until `attach`. No request is made before that."""
 
@@ -82,8 +89,10 @@ class JobFetcher(ShareFetcher):
         self.sessions: list[JobSession] = []
         self.readable: list[JobSession] = []
         """The sessions that may fetch."""
-        self._unconfirmed = defaultdict[IdentifiedPartition, set[Offset]](set)
+        self.unconfirmed = defaultdict[IdentifiedPartition, set[Offset]](set)
         """The finished jobs that no leader has confirmed as accepted."""
+        self.senders: dict[int, NextJobsSender] = {}
+        """The sender for each leader whose latest ShareFetch response has allowed NextJobs."""
         self._leaders_accept_late = False
         self._assigned: object = None
         """The positions and their leaders when the sessions last got their partitions."""
@@ -168,6 +177,8 @@ class JobFetcher(ShareFetcher):
             return
         needs_renewal, due = False, self._loop.now - self._lock_s / RENEWALS
         for each in self._locked_by(session):
+            if each.unstored and self._loop.now - each.oldest_start >= RESEND_AFTER_S:
+                each.resend_unstored()
             if each.outcomes and not self._can_fetch_carry(session, each) and not self._may_group(each):
                 self._begin(session, self._acknowledge(session))
                 return
@@ -197,17 +208,29 @@ class JobFetcher(ShareFetcher):
     def _locked_by(self, session: JobSession) -> list[JobPosition]:
         """The partitions in which the session's leader has locked jobs, or is to get acknowledgements."""
         return [
-            each for each in self.positions.values() if (each.locked or each.outcomes) and each.leader == session.leader
+            each
+            for each in self.positions.values()
+            if (each.locked or each.outcomes or each.unstored) and each.leader == session.leader
         ]
 
     def _begin(self, session: JobSession, request: Any) -> None:
-        def over(_task: object) -> None:
-            session.fetching = False
-            self._news()
-            self.pump_soon()
-
         session.fetching, session.asked_at = True, self._loop.now
-        self._loop.background(request).then(over)
+        self._loop.background(request).then(lambda _task: self.end_request(session))
+
+    def end_request(self, session: JobSession) -> None:
+        """Have new jobs started, and the session's next request sent."""
+        session.fetching = False
+        self._news()
+        self.pump_soon()
+
+    def fail_session(self, session: JobSession, error: ClientError) -> None:
+        """End a session whose connection was lost during NextJobs."""
+        session.reset()
+        session.requested, session.acknowledging, session.had_jobs, session.has_backlog = 0, False, False, False
+        self._lose_session(session.leader)
+        for each in () if isinstance(error, ClientClosed) else session.positions:
+            self._passed(each, error)
+        self.end_request(session)
 
     def _passed(self, each: SharePosition, error: ClientError) -> None:
         if error.kafka_code in LOCKS_LOST:
@@ -231,20 +254,31 @@ class JobFetcher(ShareFetcher):
                 return
             wait_s = 0.0
         session.requested, session.fetched_at = min(jobs, MAX_RECORDS_AT_ONCE), self._loop.now
+        sender, is_plain = self.senders.get(session.leader), jobs > 0 and not wait_s and last_tries == WITH_OTHERS
+        if sender is not None and is_plain and sender.start_turn(session.requested):
+            return
+        self.senders.pop(session.leader, None)
         for each in session.positions:
             each.fetching = True
-        if wait_s > PROBE_S and (self.active or any(self._unconfirmed[each.identity] for each in session.positions)):
+        if wait_s > PROBE_S and (self.active or any(self.unconfirmed[each.identity] for each in session.positions)):
             wait_s = min(wait_s, PROBE_S)  # even without their locks, these jobs must be accepted soon
         wait_s = min(wait_s, self._cluster.settings.fetch_max_wait)
         session.due_at = self._loop.now + wait_s
         self._begin(session, self._fetch_jobs(session, session.positions, wait_s, last_tries))
 
     async def _fetch_jobs(self, session: JobSession, positions: list[JobPosition], wait_s: float, mode: int) -> None:
-        accepted = {each.identity: each.batches() for each in positions if each.outcomes and each.only_accepts}
+        accepted = {
+            each.identity: each.batches()
+            for each in positions
+            if (each.outcomes or each.unstored) and each.only_accepts
+        }
         session.acknowledging, requested = bool(accepted), session.requested
         rows: list[bodies.ShareFetchResponsePartitions] = []
+        next_jobs = self.uses_next_jobs and not wait_s and self._loop.now >= session.next_jobs_from
         try:
-            response = await self._acquire(session.leader, positions, accepted, requested, wait_s, mode)
+            response = await self._acquire(session.leader, positions, accepted, requested, wait_s, mode, next_jobs)
+            if next_jobs and response.get("next_jobs") and mode == WITH_OTHERS and not session.last_try:
+                self.senders[session.leader] = NextJobsSender(self._loop, self, session, positions)
             rows = [row for topic in response["responses"] for row in topic["partitions"]]
             self._leaders_accept_late = response.get("accepts_late", False)
             codes = {
@@ -284,39 +318,64 @@ class JobFetcher(ShareFetcher):
             return
         finally:
             ranges, each.out = each.out, []
+        self._deliver(self._sessions[leader], each, jobs, starmap(range, ranges))
+
+    def add_new_jobs(
+        self, session: JobSession, each: JobPosition, offsets: range, earlier_end: Offset, batches: Buffer
+    ) -> None:
+        """Take a partition's jobs from a NextJobs response."""
+        if each is not self.positions.get(each.tp):
+            return
+        try:
+            if measure_whole_batches(data := memoryview(batches))[0] != len(data):
+                raise InvalidBatch("its checksum is wrong")
+            jobs = read(data, offsets.start, each.tp, (), SharedMessage)
+        except InvalidBatch as bad:
+            each.error = CorruptRecords(f"{each.tp}: {bad}")
+            return
+        while jobs and jobs[-1].offset not in offsets:
+            jobs.pop()
+        if offsets.start < earlier_end:
+            jobs = [delivered(job, 1, inherited=job.offset < earlier_end) for job in jobs]
+        each.redelivered = False
+        self._deliver(session, each, jobs, (offsets,))
+
+    def _deliver(self, session: JobSession, each: JobPosition, jobs: list[Message], acquired: Iterable[range]) -> None:
         self.receiver.collect()
         # A stalled process reads the response late, when the locks may have expired.
-        since, finished = min(self._loop.now, self._sessions[leader].due_at), self._unconfirmed[each.identity]
-        if finished:
+        since, finished = min(self._loop.now, session.due_at), self.unconfirmed[each.identity]
+        if not finished.isdisjoint(map(_OFFSET, jobs)):
             jobs = [job for job in jobs if job.offset not in finished]
         each.locked |= dict.fromkeys(map(_OFFSET, jobs), since)
-        for first, end in ranges:
-            for offset in filterfalse(each.locked.__contains__, range(first, end)):
+        for offsets in acquired:
+            for offset in filterfalse(each.locked.__contains__, offsets):
                 each.outcomes[offset] = ACCEPTED  # it has finished here already, or compaction has removed its record
+                each.oldest_start = -math.inf
         self.receiver.deliver(each, jobs)
 
     # Acknowledging.
 
     def settle(self, jobs: Iterable[QueueJob]) -> None:
-        """Acknowledge jobs that have left the backlog. Only its own failure counts as a job's delivery."""
+        """Note the acknowledgements of jobs that have left the backlog. Only its own failure counts against a job."""
         expired = self._loop.now - self._lock_s
         for (identity, topic), neighbors in groupby(jobs, _PARTITION):
             each = self.positions.get(TopicPartition(topic, identity[1]))
-            has_locks, unconfirmed = each is not None and self._has_locks(each, identity), self._unconfirmed[identity]
+            has_locks, unconfirmed = each is not None and self._has_locks(each, identity), self.unconfirmed[identity]
             for job in neighbors:
                 offset = job.record.offset
                 if job.outcome is FINISHED:
                     unconfirmed.add(offset)
                 if each is not None and each.locked.pop(offset, expired) > expired and has_locks:
                     each.outcomes[offset] = ACCEPTED if job.outcome is FINISHED else unfinished_acknowledgement(job)
-        self.pump_soon()
+                    if job.started_at < each.oldest_start:
+                        each.oldest_start = job.started_at
 
     def _note_late(self, session: JobSession) -> bool:
         """Accept the finished jobs whose acknowledgement or lock was lost. False: the session must be opened first."""
         for each in session.positions:
-            if not (unconfirmed := self._unconfirmed[each.identity]):
+            if not (unconfirmed := self.unconfirmed[each.identity]):
                 continue
-            late = unconfirmed.difference(each.outcomes)
+            late = unconfirmed.difference(each.outcomes, each.unstored)
             if late and not self._leaders_accept_late:
                 self._give_up(each.identity, late)
             elif late and not session.epoch:
@@ -331,7 +390,7 @@ class JobFetcher(ShareFetcher):
             f"{format_count(len(offsets), 'finished job')} of group {self._group!r} may run again: "
             "no leader has confirmed the acknowledgement"
         )
-        self._unconfirmed[partition] -= offsets
+        self.unconfirmed[partition] -= offsets
 
     async def _acknowledge(self, session: JobSession) -> None:
         await self._send(session, {each.identity: each.batches() for each in self._locked_by(session)})
@@ -365,7 +424,7 @@ class JobFetcher(ShareFetcher):
                 # INVALID_REQUEST: the records are not in this leader's log, so it would never accept them.
                 is_final = codes.get(partition, 0) in (0, errors.INVALID_REQUEST if "lock_lost" in batch else 0)
                 if is_final and batch["acknowledge_types"] == [ACCEPT]:
-                    self._unconfirmed[partition].difference_update(
+                    self.unconfirmed[partition].difference_update(
                         range(batch["first_offset"], batch["last_offset"] + 1)
                     )
         if not any(codes.values()):
@@ -402,12 +461,12 @@ class JobFetcher(ShareFetcher):
         That includes the jobs of fetches in flight, which a stopped worker releases."""
         deadline = self._loop.now + self._cluster.settings.request_timeout
         while not self.closed and self._loop.now < deadline:
-            unconfirmed = any(self._unconfirmed[each.identity] for each in self.positions.values())
+            unconfirmed = any(self.unconfirmed[each.identity] for each in self.positions.values())
             if self.is_idle and not self.requested and not unconfirmed:
                 break
             self.pump_soon()
             await self._loop.sleep(FLUSH_POLL_S)
-        for partition, offsets in self._unconfirmed.items():
+        for partition, offsets in self.unconfirmed.items():
             if offsets:
                 self._give_up(partition, offsets)
 

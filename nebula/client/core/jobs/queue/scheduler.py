@@ -102,6 +102,8 @@ class JobSession(LeaderSession):
         """Whether the last fetch only waits for a job to arrive, and has reserved no capacity."""
         self.due_at = 0.0
         """When the leader must have responded to the last fetch."""
+        self.next_jobs_from = -math.inf
+        """When a fetch may ask for NextJobs again, after the leader has refused one."""
 
     def reserved(self, now: float) -> int:
         """The handlers that are kept free for the fetch in flight."""

@@ -23,6 +23,7 @@ from nebula.client.core.jobs.job import (
 from nebula.client.core.jobs.policy import QueueLimits, WaitingPlace, choose_wait
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
 from nebula.client.core.jobs.queue.fetcher import JobConsumer
+from nebula.client.core.jobs.queue.next_jobs import NextJobsSender
 from nebula.client.core.jobs.queue.order import OrderedSlots
 from nebula.client.core.jobs.queue.pausing import HandlerPause
 from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
@@ -85,6 +86,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         """Called with the jobs of each fetch."""
         if options.must_stop is None and options.idle_timeout is None:
             self._idle_tick_s = QUIET_TICK_S
+        # Celery has slots of its own. It may acknowledge a task before running it, which must be stored at once.
+        self.fetcher.uses_next_jobs = type(self.slots) is JobSlots and not cluster.settings.sync_each_job
         self.fetcher.attach(self, scheduler)
         self._retry_topic = RetryTopic(cluster, publisher, consumer, options.clock_ahead_ms)
         if options.rules is not None:
@@ -100,7 +103,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         """Begin an attempt if the job's lock has lasted since its delivery."""
         if job.state is SETTLED or job in self._withdrawn or not self.fetcher.is_locked(job, now):
             return False
-        job.state = RUNNING
+        job.state, job.started_at = RUNNING, now
         return True
 
     # Fetched jobs.
@@ -213,19 +216,42 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def collect(self) -> None:
         settled, fetcher, finished = self.backlog.settled, self.fetcher, 0
         if settled:
-            jobs = [settled.popleft() for _ in range(len(settled))]
-            for job in jobs:
-                del fetcher.active[job.partition, job.record.offset]
-            if fetcher.waiting or self._withdrawn:
-                fetcher.waiting.difference_update(jobs)
-                self._withdrawn.difference_update(jobs)
-            fetcher.settle(jobs)
+            self._acknowledge(jobs := [settled.popleft() for _ in range(len(settled))])
+            fetcher.pump_soon()
             finished = countOf(map(_OUTCOME, jobs), FINISHED)
         if self._window is not None and fetcher.can_return_jobs:
             self._window.note_finished(0 if self._restrictions else finished, self._loop.now)
 
+    def _acknowledge(self, jobs: list[QueueJob]) -> None:
+        fetcher = self.fetcher
+        for job in jobs:
+            del fetcher.active[job.partition, job.record.offset]
+        if fetcher.waiting or self._withdrawn:
+            fetcher.waiting.difference_update(jobs)
+            self._withdrawn.difference_update(jobs)
+        fetcher.settle(jobs)
+
     def _interrupt(self, jobs: list[QueueJob]) -> None:
         self.fetcher.settle(jobs)
+        self.fetcher.pump_soon()
+
+    # A lone handler's own requests (`nebula.client.workers.direct`).
+
+    def sender_in_turn(self) -> NextJobsSender | None:
+        """The sender for the leader of the worker's only job, if that is settled and the leader still has its turn."""
+        settled, fetcher, must_stop = self.backlog.settled, self.fetcher, self.options.must_stop
+        if not settled or len(fetcher.active) != 1 or self.is_stopping or (must_stop is not None and must_stop()):
+            return None
+        position = fetcher.positions.get(settled[0].record[:2])  # type: ignore[call-overload]  # an equal tuple
+        if position is None or (sender := fetcher.senders.get(position.leader)) is None:
+            return None
+        is_ready = self._loop.now < sender.turn_until and not sender.session.fetching and sender.connection.usable
+        return sender if is_ready else None
+
+    def send_next(self, sender: NextJobsSender) -> bool:
+        """Acknowledge that job, and ask for one more. False: the core must do both."""
+        self._acknowledge([self.backlog.settled.popleft()])
+        return sender.send(1)
 
     # Failed jobs.
 
