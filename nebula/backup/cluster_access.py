@@ -429,6 +429,10 @@ class ClusterAccess:
         """The start offsets of a share group."""
         return {tp: position.start for tp, position in self.share_positions(group).items()}
 
+    def count_retries(self, group: str) -> int:
+        """The number of jobs that wait in the retry topic which a group owns."""
+        return self._run(lambda deadline: self._core.groups.retries_before(group, None, deadline))
+
     def begin_share(
         self,
         group: str,

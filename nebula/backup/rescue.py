@@ -46,6 +46,7 @@ from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record
+from nebula.records.retries import retry_topic
 from nebula.records.schedule_history import ScheduleHistory, TargetCopy
 from nebula.records.schedules import PROGRESS, delivery_mark, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -266,11 +267,15 @@ class Rescue:
             self.notes.append(f"the configs of these groups replace those in the cluster: {join_faults(named, ', ')}")
 
     def _note_omitted(self, names: Collection[str]) -> None:
-        """Name the schemas and schedules that `-t` leaves out."""
+        """Name the schemas, schedules and retries that `-t` leaves out."""
         available = {tp.topic for tp, _files in self._survivor.partitions}
         self.notes += omitted_schemas(available, names, "rescued")
         for name in sorted(available.intersection(map(schedule_topic, names)).difference(names)):
             self.notes.append(f"the pending schedules of {target_of(name)} are not rescued without -t {name}")
+        for group in sorted({group for tp, groups in self._shares.items() if tp.topic in names for group in groups}):
+            if (name := retry_topic(group)) not in names and group in self._shares.get(TopicPartition(name, 0), ()):
+                advice = f"rescue {name} and {schedule_topic(name)} too"
+                self.notes.append(f"the jobs of {group} that wait for a retry will not run, unless you {advice}")
 
     def _given(self, name: str) -> dict[str, str]:
         """The configs on the command line that apply to a topic. Schemas and schedules stay compacted."""

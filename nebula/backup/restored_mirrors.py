@@ -10,12 +10,9 @@ from nebula.backup.checking import join_faults
 from nebula.backup.schema_ids import ID_PROTECTION, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.client import NebulaClient
+from nebula.records.retries import retry_topic
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
-
-
-def _matches(patterns: Iterable[str], topic: str) -> bool:
-    return any(re.fullmatch(pattern, target_of(topic) or topic) for pattern in patterns)
 
 
 class RestoredMirrors:
@@ -24,6 +21,8 @@ class RestoredMirrors:
     def __init__(self, client: NebulaClient, catalog: Catalog, writer: StateWriter) -> None:
         self._client, self._catalog, self._writer = client, catalog, writer
         self._patterns = [mirror["topics"] for mirror in catalog.mirrors]
+        self._queues = {retry_topic(name): {row[0] for row in rows} for name, rows in catalog.share_groups.items()}
+        """The topics of each share group, by the name of its retry topic."""
         self._created: list[str] = []
         """The patterns of the mirrors that exist again."""
 
@@ -49,12 +48,19 @@ class RestoredMirrors:
     def _was_mirrored(self, name: str) -> bool:
         """Whether a mirror was filling the topic. If the backup does not say, whether one selects it."""
         topic = self._catalog.topics.get(name)
-        return _matches(self._patterns, name) if topic is None or topic.is_mirrored is None else topic.is_mirrored
+        return self._matches(self._patterns, name) if topic is None or topic.is_mirrored is None else topic.is_mirrored
 
     def may_adopt(self, name: str) -> bool:
         """Whether a mirror will adopt the topic if `create` succeeds."""
-        return self._was_mirrored(name) and _matches(self._patterns, name)
+        return self._was_mirrored(name) and self._matches(self._patterns, name)
 
     def is_selected(self, name: str) -> bool:
         """Whether a mirror that exists again selects the topic."""
-        return _matches(self._created, name)
+        return self._matches(self._created, name)
+
+    def _matches(self, patterns: Iterable[str], name: str) -> bool:
+        """Whether a mirror selects a topic. Schedules follow their target, and retries the topics of their queue."""
+        target = target_of(name) or name
+        read = self._queues.get(target, ())
+        names = read if target in read else [target]
+        return any(re.fullmatch(pattern, each) for pattern in patterns for each in names)

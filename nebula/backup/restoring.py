@@ -52,10 +52,11 @@ from nebula.cluster.equality import (
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
-from nebula.levels import SCHEDULES
+from nebula.levels import OWNED_RETRIES, SCHEDULES
 from nebula.model import Buffer, Offset, TopicPartition
 from nebula.records.compaction import filler_batch
 from nebula.records.record import Record, build_batch
+from nebula.records.retries import GROUP_CONFIG, without_owner
 from nebula.records.schedule_history import TargetCopy
 from nebula.records.schedules import schedule_topic, target_of
 from nebula.records.tier_metadata import DESCRIBE_UPLOADS_S
@@ -202,8 +203,7 @@ class Restorer:
     def _own(self, topic: TopicToRestore) -> dict[str, str]:
         own = {**self._inherited, **self._catalog.topics[topic.name].configs, **self._given(topic)}
         own.pop(UNRECONCILED, None)
-        if ORDINARY in own and (not target_of(topic.into) or self._cluster.level() < SCHEDULES):
-            del own[ORDINARY]
+        own = _applicable(own, topic, self._cluster)
         return own | ({UNRECONCILED: self._unreconciled[topic]} if topic in self._unreconciled else {})
 
     def _hold_schedules(self, topics: list[TopicToRestore]) -> None:
@@ -710,6 +710,15 @@ def _marked(name: str, saved: CatalogTopic) -> CatalogTopic:
     if target_of(name) and not (saved.sealed_from and saved.may_hold_schedules):
         return replace(saved, configs={**saved.configs, ORDINARY: "true"})
     return saved
+
+
+def _applicable(own: dict[str, str], topic: TopicToRestore, cluster: ClusterAccess) -> dict[str, str]:
+    """A topic's configs, without those that its new name or the cluster's level rules out."""
+    if ORDINARY in own and (not target_of(topic.into) or cluster.level() < SCHEDULES):
+        own = {key: value for key, value in own.items() if key != ORDINARY}
+    if GROUP_CONFIG in own and (topic.into != topic.name or cluster.level() < OWNED_RETRIES):
+        own = without_owner(own)
+    return own
 
 
 def _needs_compaction(into: str, saved: CatalogTopic) -> bool:

@@ -16,6 +16,7 @@ know the node. Import contracts in `pyproject.toml` check that.
     http            the console, the REST API and the schema registry
     cluster_secret  joining, and rotating the secret
     failures        counts dead letters and waiting retries
+    retries         the retry topics of queues
     load            reports saturation
     mirrors         topics that follow another cluster
     schedules       delivers scheduled records

@@ -41,6 +41,7 @@ from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.retries.service import RetryTopics
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.services.service import NodeService
@@ -151,6 +152,18 @@ def schedules(node: NodeParts) -> Schedules:
         schemas=node.broker.schemas,
     )
     return Schedules(delivery, node.replicas, node.broker.authorizer, node.calls, node.broker.turns)
+
+
+def retries(node: NodeParts) -> RetryTopics:
+    return RetryTopics(
+        cluster=node.view,
+        replicas=node.replicas,
+        topics=node.broker.topics,
+        groups=node.broker.groups,
+        states=node.broker.shares.states,
+        calls=node.calls,
+        turns=node.broker.turns,
+    )
 
 
 def tiers(node: NodeParts) -> Tiers:
@@ -273,6 +286,7 @@ FEATURES: tuple[Callable[[NodeParts], NodeService], ...] = (
     internal_replication,
     mirrors,
     schedules,
+    retries,
     tiers,
     failures,
     load,

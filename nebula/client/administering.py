@@ -415,7 +415,8 @@ class Administration:
         and repeated. A target beyond a partition's end selects the end.
 
         A reset to a later offset or time keeps the records that workers have finished, so the new offset is that of
-        the next unfinished record. Any other reset repeats all records from the target on.
+        the next unfinished record. Any other reset repeats all records from the target on. A queue's jobs before the
+        target lose their waiting retries.
 
         :raises nebula.errors.GroupNotEmpty: the group has members; stop them first.
         """
@@ -443,7 +444,10 @@ class Administration:
 
     @call
     async def delete_group(self, group: str, *, timeout: float | None = None) -> None:
-        """Delete a group and its offsets. :raises nebula.errors.GroupNotEmpty: the group has members."""
+        """Delete a group, its offsets and its waiting retries.
+
+        :raises nebula.errors.GroupNotEmpty: the group has members.
+        """
         return await self._ask_about(group, lambda deadline: self._core.groups.delete(group, deadline), timeout)
 
     @call

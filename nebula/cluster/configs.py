@@ -251,8 +251,8 @@ ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"
 SET_BY_NEBULA = frozenset(
     (UNRECONCILED, ORDINARY, RESTORING, PROMOTION, FENCED, FENCED_BY, "nebula.mirror", "nebula.mirror.promoted")
-)
-"""The configs in which restores and mirrors keep their state."""
+) | {"nebula.retries.topics"}
+"""The configs in which restores, mirrors and coordinators keep their state."""
 UNFINISHED = "unfinished:"
 """The beginning of `PROMOTION` while the nodes have work left. JSON follows it, and is the whole value afterwards."""
 _FOR_TOOLS = """

@@ -7,15 +7,17 @@ later offset keeps those, and the retries of the others. Any other reset replays
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from nebula.model import Offset
+from nebula.model import Offset, TopicPartition
 from nebula.records.committed_progress import MAX_METADATA_BYTES, count_within, finished_of, metadata_of, unfinished_of
 from nebula.records.committed_retries import decode_retries, encode_retries
+from nebula.records.job_selection import JobRange
 
 PACKED_SPAN = struct.Struct(">qqbhq")
 """Records of a share partition in one state: their first offset, end, state, delivery count and due time."""
+MAX_OFFSET = (1 << 63) - 1
 FINISHED_STATES = (2, 4)
 """The states "acknowledged" and "archived" of KIP-932."""
 
@@ -35,6 +37,8 @@ class PartitionReset(NamedTuple):
     """The metadata to commit, for a consumer group."""
     spans: bytes = b""
     """The packed spans to store, for a share group."""
+    kept_before: int = 0
+    """The finished records between the target and `offset`. Those that wait in a retry topic keep their retries."""
 
 
 def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: bool) -> PartitionReset:
@@ -59,7 +63,19 @@ def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool
     if not (may_keep and 0 <= start < target):
         return plan
     later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
-    return plan._replace(spans=b"".join(later))
+    return plan._replace(spans=b"".join(later), kept_before=plan.offset - target)
+
+
+def jobs_without_retries(
+    tp: TopicPartition, start: Offset, kept_before: int, spans: Iterable[Sequence[int]]
+) -> list[JobRange]:
+    """The jobs whose retries a share group's reset discards: those that it skips, and those that will run again."""
+    kept = [(start - max(0, kept_before), start), *(row[:2] for row in spans if row[2] in FINISHED_STATES)]
+    found, at = [], 0
+    for first, end in kept:
+        found += [JobRange(*tp, at, first)] if at < first else []
+        at = max(at, end)
+    return [*found, JobRange(*tp, at, MAX_OFFSET)]
 
 
 def _plan(before: Offset, finished: Sequence[range], target: Offset, may_keep: bool) -> PartitionReset:

@@ -20,6 +20,7 @@ broker nor a worker interprets it.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from enum import IntEnum
 from hashlib import blake2b
 from typing import NamedTuple
 from urllib.parse import quote, unquote
@@ -36,7 +37,7 @@ ERROR = "retry.error"
 HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DUE, ERROR
 """The header of each field of `RetryState`."""
 RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
-OWNER_CONFIGS = GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
+GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
 
 
 def retry_topic(group: str) -> str:
@@ -60,6 +61,36 @@ class RetryOwner(NamedTuple):
 
     def configs(self) -> dict[str, str]:
         return {GROUP_CONFIG: quote(self.group), TOPICS_CONFIG: ",".join(self.topics)}
+
+    def partition_for(self, topic: str, partitions: int) -> int | None:
+        """The partition for the retries of a topic's jobs, which the workers of that topic read. None: any."""
+        return self.topics.index(topic) % partitions if len(self.topics) > 1 and topic in self.topics else None
+
+
+def without_owner(configs: Mapping[str, str]) -> dict[str, str]:
+    """The configs for a copy of a retry topic that cannot name its group."""
+    return {name: value for name, value in configs.items() if name not in (GROUP_CONFIG, TOPICS_CONFIG)}
+
+
+FIND_TOPIC, CREATE_TOPIC = 1, 2
+"""A worker's requests for its retry topic, in the tagged field `retry_topic` of AlterShareGroupOffsets."""
+
+
+class RetryTopicStatus(IntEnum):
+    """The coordinator's response to such a request."""
+
+    UNMANAGED = 0
+    """The cluster's level is too low, so workers create the topic themselves."""
+    READY = 1
+    MISSING = 2
+    FOREIGN = 3
+    """A user's own topic has the name."""
+    MIXED = 4
+    """A user's own topic has the name, but workers of 0.6.0 may have stored retries in it."""
+    DENIED = 5
+    """The worker may not read all topics whose retries the topic holds."""
+    NO_GROUP = 6
+    """No member has joined the group yet."""
 
 
 class RetryState(NamedTuple):

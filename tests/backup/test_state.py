@@ -124,7 +124,7 @@ HOLDERS = {
     "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.tiered ClusterState.former_term Access.version
         ClusterState.last_backup_ms ClusterState.tier_store ClusterState.tier_purges ClusterState.spread_topics Topic.holds_schedules
         Topic.topic_id Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch
-        ShareState.serial ShareState.created_ms ShareState.written_ms Committed.source_offset Committed.writer""",  # noqa: E501
+        ShareState.serial ShareState.created_ms ShareState.written_ms Committed.source_offset Committed.writer Topic.retries""",  # noqa: E501
     "members": "DescribeGroups ConsumerGroupDescribe ShareGroupDescribe StreamsGroupDescribe ShareFetch",
     "producers": (
         "ClusterState.next_producer_id __transaction_state DescribeProducers DescribeTransactions ListTransactions"

@@ -43,11 +43,13 @@ class GroupTests(FakeClusterCase):
             "reset_group": reset_result({FIRST: 12, SECOND: 12}, skipped=7, repeated=8, kept=3),
             "remove_group_member": MEMBER,
         }
+        self.patch(ClusterAccess, "count_retries", lambda _access, _group: 3)
 
     def test_delete_needs_yes(self):
         """If this failed, a dry run would delete a group's offsets."""
         deletion = [("delete_group", "billing")]
         self.expect(0, "group delete billing", "would delete group billing with offsets of 2")
+        self.expect(0, "group delete billing", "would discard 3 jobs waiting for a retry")
         self.expect(0, "group delete billing --yes", "deleted group", changes=deletion)
         self.responses["delete_group"] = GroupNotEmpty()
         self.expect(1, "group delete billing --yes", changes=deletion)

@@ -82,7 +82,6 @@ class RunJobsTests(QueueCase):
             self.offer(5)
             found = [each[:2] for each in self.acknowledged(61) if each[1] != RENEW]
             self.assertEqual((seen, found), ([], [(5, expected)]))
-            self.assertEqual(self.warnings("different groups"), 1)
         self.assertEqual(stored, [("mails", state)])
 
     def test_mistakes(self):

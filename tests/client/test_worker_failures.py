@@ -209,9 +209,10 @@ class PermissionTests(WorkerCase):
         self.assertIn("dlq.g", self.admin.topics())
 
     def test_the_acls_of_the_retry_topic(self):
-        """If this failed, a worker without them would stop or give a job up, or the manual's ACLs would not suffice."""
+        """If this failed, a worker would need them, or would give a job up if its group also reads a hidden topic."""
         broker, admin = self.broker, self.admin
-        for added, is_scheduled in (((), False), (("create", "write"), False), (("read",), True)):
+        admin.create_topic("hidden", 1)
+        for added, is_scheduled in (((), True), (("create", "write"), False), (("read",), True)):
             if added:
                 admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in added])
             admin.publish("in", None, "v")
@@ -226,7 +227,26 @@ class PermissionTests(WorkerCase):
                 end = self.start(broker.client(user="bob", password="password of bob"), handle, retry_for=3600)
                 eventually("the job has finished", lambda seen=seen: len(seen) == 8)
                 end()
-            self.assertEqual("cannot wait in retry.g" in str(logs.output), not is_scheduled)
+            self.assertEqual("cannot wait in retry.g" in str(logs.output), not is_scheduled, logs.output)
             advice = [each for each in logs.output if "cannot wait" in each and "create,read,write topic" in each]
             self.assertEqual(len(advice), not is_scheduled)
-        self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 7)
+            admin.alter_topic_configs("retry.g", {"nebula.retries.topics": "in,hidden"})
+        self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 14)
+
+    def test_losing_the_retry_topic(self):
+        """If this failed, a worker would stop when its retry topic is deleted, or gets the jobs of a hidden topic."""
+        admin, done = self.admin, []
+
+        def handle(job):
+            if job.attempt == 1:
+                raise Retry(0.01)
+            done.append(job)
+
+        admin.create_topic("hidden", 1)
+        end = self.start(self.broker.client(user="bob", password="password of bob"), handle, retry_for=3600)
+        hide = partial(admin.alter_topic_configs, "retry.g", {"nebula.retries.topics": "in,hidden"})
+        for count, change in enumerate((int, partial(admin.delete_topic, "retry.g"), int, hide, int), 1):
+            change()
+            admin.publish("in", None, "v")
+            eventually("the job has finished", lambda count=count: len(done) == count)
+        end()

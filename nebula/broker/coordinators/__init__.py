@@ -23,6 +23,7 @@ it when it loses leadership.
 - `share_write_batcher`: stores many acknowledgements at once.
 - `share_queue`: which of a share group's waiting members is woken for which partition.
 - `share_limiter`: this node's part of a share group's limits. `share_allocators`: the node that divides them.
+- `group_retries`: the interface to a queue's retry topic.
 - `lag`: consumer lag. `consumed_offsets`: how far groups have read, for retention.
 - `unstarted_partitions`: the partitions of a group's topics in which it has no offset.
 - `calls`: the calls between nodes that this package serves.

@@ -20,6 +20,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
+from nebula.broker.coordinators.group_retries import GroupRetries
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.coordinators.share_group_states import ShareGroupStates
 from nebula.broker.coordinators.share_states import ShareStates
@@ -458,6 +459,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         super().__init__(TOPIC, GroupError, shards, cluster, replicas)
         self._shards = shards
         self.settings = shards.settings
+        self.retries = GroupRetries()
 
     def shard(self, group: str, nameless: bool = False) -> GroupShard:
         """The loaded shard of a consumer group. `nameless`: a simple consumer's group may be called "", as in Kafka.
@@ -748,7 +750,7 @@ class GroupTopics:
     def topic(self, name: str) -> ConsumedTopic | None:
         """The topic of this name, if it exists."""
         topic = self._cluster.topic(name) if self._cluster is not None else None
-        return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions)) if topic is not None else None
+        return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions), topic.retries) if topic else None
 
     def finalized(self, level: Level) -> bool:
         return self._cluster is None or self._cluster.finalized(level)

@@ -18,10 +18,11 @@ from __future__ import annotations
 
 from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from typing import Generic, NamedTuple, TypeVar
 
-from twisted.internet.defer import Deferred, TimeoutError, succeed
+from twisted.internet.defer import Deferred, TimeoutError, gatherResults, succeed
 from twisted.logger import Logger
 
 from nebula.broker.control.links import Links
@@ -49,6 +50,8 @@ from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
 from nebula.records.committed_progress import progress_of
 from nebula.records.letters import resend_group
 from nebula.records.record import read_records
+from nebula.records.retries import PREFIX as RETRY_PREFIX
+from nebula.records.retries import retry_topic
 from nebula.storage import CorruptLog
 
 K = TypeVar("K")
@@ -108,6 +111,8 @@ class PartitionLag(NamedTuple):
     """A worker's first unfinished record that does not wait for a retry; -1 for other consumers."""
     first_retry: Offset | None = None
     """A worker's first record that waits for a retry."""
+    scheduled: int = 0
+    """In the first partition of a share group's retry topic: the retries that have yet to arrive in that topic."""
 
     @property
     def next_offset(self) -> Offset:
@@ -117,7 +122,7 @@ class PartitionLag(NamedTuple):
     @property
     def records(self) -> int:
         """Offsets between the committed one and the end; markers of transactions count, as everywhere in Kafka."""
-        return max(0, self.end - max(self.committed, self.start) - self.settled)
+        return max(0, self.end - max(self.committed, self.start) - self.settled) + self.scheduled
 
 
 GroupPosition = tuple[str, str, int, Offset]
@@ -285,10 +290,10 @@ class LagWatch:
         except ShareRefused:
             return None
         wanted = [*starts, *((group.name, *each, offset) for each, offset in offsets.items())]
-        rows = await self._measure(wanted, pace, set())
+        rows = await self._with_states(await self._measure(wanted, pace, set()), keys, pace)
         if len(rows) < len(wanted):
             return None
-        return await self._with_progress(await self._with_states(rows, keys, pace), {group.name: group}, pace, set())
+        return await self._with_progress(rows, {group.name: group}, pace, set())
 
     def partition_count(self, name: str) -> int:
         """The number of a topic's partitions; 0 if it does not exist."""
@@ -475,7 +480,31 @@ class LagWatch:
                 later.append((*row[:3], due))
         for row in await self._measure(later, pace, set()):
             known[row[:3]] = known[row[:3]]._replace(seconds=row.seconds)
-        return [known.get(row[:3], row) async for row in pace.through(rows, 1)]
+        rows = [known.get(row[:3], row) async for row in pace.through(rows, 1)]
+        own = [row for row in shared if row.topic.startswith(RETRY_PREFIX) and row.topic == retry_topic(row.group)]
+        return await self._with_scheduled(rows, own, pace) if own else rows
+
+    async def _with_scheduled(
+        self, rows: list[PartitionLag], own: list[PartitionLag], pace: Pace
+    ) -> list[PartitionLag]:
+        """Add the scheduled retries to the rows of retry topics, which are `own`. Omit those rows if that is unknown.
+        Their ends are measured again, so that a retry which has arrived meanwhile is counted."""
+        counts: dict[str, int] = {}
+
+        async def count(group: str) -> None:
+            with suppress(NebulaError):
+                counts[group] = await self._coordinators.retries.scheduled(group)
+
+        groups = sorted({row.group for row in own})
+        await gatherResults([Deferred.fromCoroutine(count(each)) async for each in pace.through(groups, 30)])
+        measured = await self._measure([(*row[:3], NO_COMMIT) for row in own if row.group in counts], pace, set())
+        ends, keys, found = {row[:3]: row.end for row in measured}, {row[:3] for row in own}, []
+        async for row in pace.through(rows, 1):
+            if row[:3] in ends:
+                found.append(row._replace(end=ends[row[:3]], scheduled=0 if row.partition else counts[row.group]))
+            elif row[:3] not in keys:
+                found.append(row)
+        return found
 
     def _with_jobs(self, row: PartitionLag, state: ShareState) -> tuple[PartitionLag, Offset | None]:
         """Add a share partition's delayed jobs to its row.

@@ -5,7 +5,7 @@ Rules:
 1. Each committed record of the source has the same offset, key, value, headers and timestamp here.
 2. Nothing local takes an offset before promotion: no producer, no transaction marker and no membership change.
 3. The end of the log is the only record of progress.
-4. No group is set beyond the end of the mirror.
+4. No group is set beyond the end of the mirror, and no queue beyond a job whose retry is not copied yet.
 5. A partition that diverges from its source stops. Nothing committed is truncated.
 6. The log start follows the source's, and nothing else moves it.
 7. A planned promotion opens the topics only after a comparison in which every obstacle is accepted by the operator.
@@ -30,7 +30,7 @@ On the leader of each partition:
 On the controller's leader:
 
 - `synchronizer`: the rounds, the verification and the planned promotion.
-- `topic_copy`, `group_copy`, `group_config_copy`, `access_copy`, `log_comparison`: the parts of a round.
+- `topic_copy`, `group_copy`, `retry_copy`, `group_config_copy`, `access_copy`, `log_comparison`: the parts of a round.
   `comparison`: what they find. `compaction_changes`: the partitions that compaction may have made unequal.
 - `requests`: the requests of `nebula mirror`.
 - `calls`: the calls between nodes that this package serves.

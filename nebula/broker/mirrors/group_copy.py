@@ -21,6 +21,7 @@ from nebula.broker.mirrors.calls import (
 from nebula.broker.mirrors.comparison import Comparison, ObstacleKind, Stillness, some
 from nebula.broker.mirrors.group_offsets import NOT_COPYING, OffsetFinding, SourceGroup, SourceOffset
 from nebula.broker.mirrors.queue_positions import SourcePosition
+from nebula.broker.mirrors.retry_copy import QueuePositions, RetryCopy
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
 from nebula.broker.process.clock import DatedClock
@@ -56,7 +57,6 @@ OBSTACLES: Mapping[str, tuple[ObstacleKind, str]] = {
     "failed": ("offsets", "groups are not up to date"),
 }
 """The obstacle for each `OffsetOutcome` that is a difference."""
-LOST_RETRIES = "queues would lose their waiting retries, unless --topics includes these"
 WAITING = "groups wait for records that are not copied yet"
 SourceOffsets = dict[TopicPartition, CommittedOffset]
 
@@ -81,8 +81,11 @@ class GroupCopy:
         self._coordinators: dict[str, NonMemberCoordinator] = {}
         self._offsets: dict[str, SourceOffsets] = {}
         """The source's offsets in mirrored topics, as last read."""
-        self._queues: dict[str, dict[TopicPartition, tuple[Offset, bytes | None]]] = {}
+        self._queues: dict[str, QueuePositions] = {}
         """The positions of the source's share groups in mirrored topics, as last read."""
+        self._ready: dict[str, QueuePositions] = {}
+        """The newest positions whose retries are copied."""
+        self.retries = RetryCopy(self._client)
         self._undecided: set[str] = set()
         """The groups that may still become share groups at the source, as last read."""
         self._capped: list[str] = []
@@ -179,13 +182,13 @@ class GroupCopy:
         self, groups: list[GroupRow], ends: Mapping[TopicPartition, Offset], found: Comparison
     ) -> None:
         """Read the positions of share groups, and find the active ones."""
-        self._queues = {}
+        self._queues, self._ready = {}, {}
         if groups and not self._cluster.finalized(STANDBY):
             found.notes.append(f"share groups are not mirrored: {some(group.name for group in groups)}")
             for group in groups:
                 found.add("offsets", "share groups have no position here", group.name)
             return
-        read = self._client.core.groups.share_states
+        read, retrying = self._client.core.groups.share_states, list[str]()
         outcomes = await concurrently([partial(self._client.call, partial(read, group.name)) for group in groups])
         for group, outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
@@ -194,12 +197,12 @@ class GroupCopy:
                 self._queues[group.name] = states
                 if group.state not in IDLE_STATES:
                     found.add("members", "groups have members at the source", group.name)
-                retries = TopicPartition(retry_topic(group.name), 0)
-                if retries in outcome and retries not in ends:  # by its other positions, these jobs are finished
-                    found.add("topics", LOST_RETRIES, retries.topic)
+                if TopicPartition(retry_topic(group.name), 0) in outcome:
+                    retrying.append(group.name)
                 if any(spans is None for _start, spans in states.values()):
                     text = "share groups would repeat the finished jobs after their first unfinished one"
                     found.add("offsets", text, group.name)
+        self._ready = await self.retries.ready_positions(self._queues, retrying, ends, found)
         if waiting := [name for name, states in self._queues.items() if _awaits_dead_letters(states.values())]:
             text = "given-up jobs whose dead letters the source has not written will run again here"
             found.notes.append(f"{text}: {some(waiting)}")
@@ -210,19 +213,19 @@ class GroupCopy:
         async def apply(name: str) -> list[OffsetFinding]:
             rows = [
                 SourcePosition(*tp, start, unpack_spans(spans or b""), ends[tp])
-                for tp, (start, spans) in self._queues[name].items()
-                if ends[tp] != NOT_COPYING
+                for tp, (start, spans) in self._ready[name].items()
+                if ends.get(tp, NOT_COPYING) != NOT_COPYING
             ]
             shard = shards[coordinating_partition(name, len(shards))]
             return await self._peers.ask_leader(shard, apply_mirrored_queues, term, self._mirror.name, name, rows)
 
-        if not self._queues:
+        if not self._ready:
             return []
         await self._topics.ensure(STATES_TOPIC)
         shards = self._shards()
         findings: list[OffsetFinding] = []
-        outcomes = await concurrently([partial(apply, name) for name in self._queues])
-        for name, outcome in zip(self._queues, outcomes, strict=True):
+        outcomes = await concurrently([partial(apply, name) for name in self._ready])
+        for name, outcome in zip(self._ready, outcomes, strict=True):
             findings += [(name, "failed", describe_error(outcome))] if isinstance(outcome, Exception) else outcome
         return findings
 

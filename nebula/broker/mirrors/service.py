@@ -97,6 +97,7 @@ from nebula.cluster.topics import Topic
 from nebula.errors.words import format_count, format_duration
 from nebula.levels import CHECKED_MIRRORS, MIRRORS, STANDBY
 from nebula.model import GroupID, NebulaError, NotLeading, Offset, TopicPartition
+from nebula.records.schedules import target_of
 
 if TYPE_CHECKING:
     from nebula.broker.mirrors.fetcher import MirrorFetcher
@@ -396,7 +397,9 @@ class Mirrors(NodeService):
                 f"The mirror {name!r} follows another cluster. Delete it, or give the new source another name."
             )
         for topic in list(self._cluster.state.topics.topics.values()) if order.readopt else ():
-            if PROMOTED in topic.own and re.fullmatch(topics, topic.name):
+            owner = self._cluster.state.topics.retry_owner(target := target_of(topic.name) or topic.name)
+            names = topic.name, target, *(owner.topics if owner else ())
+            if PROMOTED in topic.own and any(re.fullmatch(topics, each) for each in names):
                 result_or_raise(
                     await self._cluster.submit(EditConfigs("topic", topic.name, ((PROMOTED, "delete", None),)))
                 )

@@ -179,7 +179,7 @@ class MirrorSynchronizer:
             raise MirrorRefused(
                 f"the source's addresses now lead to the cluster {metadata.cluster_id}, not to {mirror.cluster_id}"
             )
-        sources = await self._topic_copy.copy(found)
+        sources = await self._topic_copy.copy(found, self._group_copy.retries.topics)
         self.left_out = self._topic_copy.left_out
         self._promoted, self.switched_back = self._topic_copy.promoted, self._topic_copy.switched_back
         rows, logs = await self._peers.partitions(self._name)

@@ -37,7 +37,9 @@ from nebula.cluster.mirrors import (
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
+from nebula.levels import OWNED_RETRIES
 from nebula.model import NodeName
+from nebula.records.retries import without_owner
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire import errors
@@ -147,8 +149,11 @@ class TopicCopy:
         self._unrelated: dict[tuple[str, bytes], str] = {}
         """Why an existing topic cannot be adopted, by its id and that of the source's topic."""
 
-    async def copy(self, found: Comparison) -> dict[str, KnownTopic]:
-        """Follow the source's metadata, which must be fresh. Return the source's topics that are mirrored."""
+    async def copy(self, found: Comparison, retry_topics: Collection[str] = ()) -> dict[str, KnownTopic]:
+        """Follow the source's metadata, which must be fresh. Return the source's topics that are mirrored.
+
+        :param retry_topics: those of the copied queues, which need not match the pattern.
+        """
         listing = {
             name: known
             for name, known in self._client.cluster.metadata.topics.items()
@@ -159,7 +164,8 @@ class TopicCopy:
         mirrored = self._mirrored(listing)
         self.configs = {name: each for name, each in self.configs.items() if name in mirrored}
         # Schedules follow their target, which stays mirrored when it no longer matches.
-        selected = (name for name in listing if self._matches(target_of(name) or name) or target_of(name) in mirrored)
+        targets = ((name, target_of(name) or name) for name in listing)
+        selected = (name for name, each in targets if self._matches(each) or each in mirrored or each in retry_topics)
         matching = [name for name in selected if self._filled_by(name) != self._name]
         marked = self._mirror.cluster_id or "unknown"
         promoted = {name for name in matching if name in here and here[name].own.get(PROMOTED) == marked}
@@ -296,6 +302,8 @@ class TopicCopy:
             raise MirrorRefused(f"it has the schedules of {target}, which is not mirrored")
         described = await self._client.call(partial(self._client.core.admin.configs, name))
         copied = copied_configs(described, self._cluster.state.topics.defaults)
+        if not self._cluster.finalized(OWNED_RETRIES):
+            copied.own = without_owner(copied.own)
         configs = copied.own | {MIRROR: f"{self._name}/{source.id.hex()}"}
         topic = self._cluster.topic(name)
         if topic is None:

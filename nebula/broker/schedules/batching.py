@@ -14,6 +14,7 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch
+from nebula.records.retries import RetryState
 from nebula.records.schedules import (
     DELIVERED,
     DELIVERY_ID,
@@ -85,6 +86,9 @@ class DeliveryPlan:
 
     def _partition(self, due: DueRecord) -> int:
         schedule, count = due.schedule, len(self.target.partitions)
+        if count > 1 and self.target.retries is not None and (state := RetryState.of(schedule.headers)) is not None:
+            if (partition := self.target.retries.partition_for(state.topic, count)) is not None:
+                return partition
         if schedule.partition is None:
             return offset_of(due.entry) % count if schedule.key is None else partition_of(schedule.key, count)
         if schedule.partition >= count:

@@ -23,6 +23,7 @@ from nebula.cluster.mirrors import MIRROR
 from nebula.errors.words import format_count
 from nebula.records.celery_topics import BINDINGS, celery_configs
 from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, topic_name_part
+from nebula.records.retries import GROUP_CONFIG
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
 
@@ -282,7 +283,8 @@ def _topic_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
     size = {key: value for key, value in now.items() if key == "max.message.bytes"}
     if is_letter_topic(name, now):
         return size | {key: value for key, value in LETTER_TOPIC_CONFIGS.items() if now.get(key) == value}
-    return size if name.startswith(RETRY_PREFIX) else {}
+    owner = {key: value for key, value in now.items() if key == GROUP_CONFIG}
+    return size | owner if name.startswith(RETRY_PREFIX) else {}
 
 
 def _is_safe_between(before: Configs, between: Configs, after: Configs) -> bool:

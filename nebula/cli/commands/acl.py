@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import unicodedata
+from functools import partial
 from typing import Any, BinaryIO
 
 import click
@@ -13,8 +14,12 @@ from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
 from nebula.cli.running import UNHEALTHY
+from nebula.client import NebulaClient
 from nebula.client.core.administration.acls import KINDS, OPERATIONS, THE_CLUSTER, Acl, AclFilter
+from nebula.errors.client import NotAuthorised
 from nebula.model import TOPIC_NAME
+from nebula.records.retries import PREFIX as RETRY_PREFIX
+from nebula.records.retries import RetryOwner
 from nebula.records.schedules import target_of
 from nebula.text_files import UnclearText, decode_text
 
@@ -278,12 +283,14 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     """Check whether USER is authorized to perform OPERATION on a resource, and show the deciding ACL.
     Exits with status 10 if not."""
     from nebula.cluster.access import acls as rules
+    from nebula.cluster.access.retry_topics import decide_by_owner
 
     kind, name = parse_resource(kind, name)
     name = (target_of(name) or name) if kind == "topic" else name  # a schedule topic has the ACLs of its target
     (deed,) = parse_operations(operation)[:1]
     with connect(brokers) as client:
-        found = client.acls(AclFilter(kind=kind, name=name, pattern="match"))
+        owner = _retry_owner(client, name) if kind == "topic" else None
+        found = client.acls(AclFilter() if owner else AclFilter(kind=kind, name=name, pattern="match"))
         configs = client.node_configs(client.nodes()[0].id)
     super_users = [
         each.strip() for each in ((configs["super.users"].value or "") if "super.users" in configs else "").split(";")
@@ -291,14 +298,27 @@ def check(user: str, operation: str, kind: str, name: str | None, host: str, bro
     known = rules.Acls()
     known.apply(rules.AddRules(tuple(map(_rule, found))))
     who, about = rules.Requester(principal(user), host), rules.Resource(KINDS[kind])
-    verdict = rules.decide_access(known, super_users, who, rules.Operation(OPERATIONS[deed]), about, name)
-    explanation = rules.explain_decision(user, rules.Operation(OPERATIONS[deed]), about, name, verdict)
+    decide, asked = partial(rules.decide_access, known, super_users, who), rules.Operation(OPERATIONS[deed])
+    verdict = decide(asked, about, name) if owner is None else decide_by_owner(owner, asked, decide)
+    explanation = rules.explain_decision(user, asked, about, name, verdict)
     click.echo(f"{'yes' if verdict.allowed else 'no'}: {printable(explanation)}")
     if verdict.rule is not None:
         click.echo(f"by the ACL: {printable(rules.describe_rule(verdict.rule))}")
     else:
         click.echo(f"{printable(user)} is a super user" if verdict.allowed else "no ACL allows it")
     return 0 if verdict.allowed else UNHEALTHY
+
+
+def _retry_owner(client: NebulaClient, name: str) -> RetryOwner | None:
+    """The group whose permissions apply to a retry topic, with those of its topics that exist."""
+    if not name.startswith(RETRY_PREFIX) or name not in (topics := client.topics()):
+        return None
+    try:
+        owner = RetryOwner.of(name, {key: each.value or "" for key, each in client.topic_configs(name).items()})
+    except NotAuthorised:
+        click.echo(f"not verified: whether {name} is a retry topic, for which a group's ACLs count too", err=True)
+        return None
+    return owner and owner._replace(topics=tuple(each for each in owner.topics if each in topics))
 
 
 def _rule(rule: Acl) -> Any:

@@ -284,14 +284,16 @@ def reset(
     """Reset the committed offsets of the group NAME. Stop its members first.
 
     A reset to a later offset or time keeps the records that workers have finished. Any other reset repeats all records
-    from the target on.
+    from the target on. A queue's jobs before the target lose their waiting retries.
     """
     from nebula.cli.arguments import parse_start
+    from nebula.records.retries import retry_topic
 
     with connect(brokers) as client:
         before, start = client.group_offsets(name), parse_start(to, "--to")
         if topic is None:
-            if len(topics := sorted({tp.topic for tp in before})) != 1:
+            read = {tp.topic for tp in before}
+            if len(topics := sorted(read - {retry_topic(name)} or read)) != 1:
                 has = f"offsets in {', '.join(topics)}" if topics else "no offsets"
                 raise click.UsageError(f"{printable(name)} has {has}: name a topic with -t")
             [topic] = topics
@@ -324,11 +326,17 @@ def reset(
         click.echo("nothing was changed; add --yes to reset the offsets", err=True)
 
 
+def _discards(retries: int, is_done: bool) -> str:
+    return f"this {'discards' if is_done else 'would discard'} {format_count(retries, 'job')} waiting for a retry"
+
+
 def _effects(name: str, reset: GroupReset, is_done: bool) -> Iterator[str]:
     """The records that a reset skips, repeats and keeps."""
     skips, repeats = ("skips", "repeats") if is_done else ("would skip", "would repeat")
     if reset.skipped:
         yield f"this {skips} up to {format_count(reset.skipped, 'record')} that {name} has not consumed"
+    if reset.discarded_retries:
+        yield _discards(reset.discarded_retries, is_done)
     if reset.repeated:
         yield f"this {repeats} up to {format_count(reset.repeated, 'record')} that {name} has finished"
     if reset.kept:
@@ -340,11 +348,16 @@ def _effects(name: str, reset: GroupReset, is_done: bool) -> Iterator[str]:
 @click.option("--yes", is_flag=True, help="Delete the group. Without --yes, only show what would be deleted.")
 @brokers_option
 def delete(name: str, yes: bool, brokers: BrokerList) -> None:
-    """Delete the group NAME and its committed offsets. Stop its members first."""
+    """Delete the group NAME, its committed offsets and its waiting retries. Stop its members first."""
+    from nebula.backup.cluster_access import ClusterAccess
+
     with connect(brokers) as client:
         offsets = client.group_offsets(name)
+        retries = ClusterAccess(client).count_retries(name)
         if yes:
             client.delete_group(name)
+    if retries:
+        click.echo(_discards(retries, yes), err=True)
     what = f"group {printable(name)} with offsets of {format_count(len(offsets), 'partition')}"
     click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
 

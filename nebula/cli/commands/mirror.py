@@ -27,6 +27,8 @@ from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.errors.client import ClientError, InvalidRequest
 from nebula.errors.words import join_names
 from nebula.platforms import POSIX
+from nebula.records.retries import PREFIX as RETRY_PREFIX
+from nebula.records.retries import TOPICS_CONFIG
 from nebula.records.schedules import schedule_topic, target_of
 
 if TYPE_CHECKING:
@@ -343,8 +345,17 @@ def _promoted_targets(client: NebulaClient, mirror: MirrorStatus) -> list[str]:
     return [
         target
         for name, target in targets.items()
-        if re.fullmatch(mirror["topics"], target) and client.topic_configs(name)["nebula.restoring"].value != "true"
+        if any(re.fullmatch(mirror["topics"], each) for each in (target, *_job_topics(client, target)))
+        and client.topic_configs(name)["nebula.restoring"].value != "true"
     ]
+
+
+def _job_topics(client: NebulaClient, name: str) -> list[str]:
+    """The topics whose retries a topic holds. A mirror of one of them copies it too."""
+    with suppress(ClientError):
+        if name.startswith(RETRY_PREFIX) and (config := client.topic_configs(name).get(TOPICS_CONFIG)) and config.value:
+            return config.value.split(",")
+    return []
 
 
 def _note_lagging_topics(mirror: MirrorStatus) -> None:

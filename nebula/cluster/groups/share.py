@@ -34,6 +34,7 @@ from nebula.cluster.groups.group_error import GroupError, GroupReply, OnSaved
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.model import Offset
+from nebula.records.retries import retry_topic
 from nebula.wire import errors
 
 NOTHING: frozenset[TopicIdPartition] = frozenset()
@@ -301,7 +302,26 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             for topic_id, topic in self.initialized.items()
             if (current := self._host.topic(topic.name)) is not None and current.topic_id == topic_id
         }
-        return ShareAssignment(self.epoch, topics, {member.member_id: member.topics for member in self.roster})
+        members = {member.member_id: member.topics for member in self.roster}
+        self._divide_retries(topics, members)
+        return ShareAssignment(self.epoch, topics, members)
+
+    def _divide_retries(self, topics: dict[str, list[TopicIdPartition]], members: dict[str, frozenset[str]]) -> None:
+        """Treat each partition of the retry topic as a topic of its own, for the workers that can run its jobs.
+        A partition without such a worker stays with all, because older retries and resent jobs can be anywhere."""
+        name = retry_topic(self.name)
+        if name not in topics or (topic := self._host.topic(name)) is None or topic.retries is None:
+            return
+        owner, parts = topic.retries, {tp.partition: f"{name}/{tp.partition}" for tp in topics[name]}
+        wanted = {
+            each: each.union(parts[at] for job in each if (at := owner.partition_for(job, topic.partitions)) in parts)
+            for each in {*members.values()}
+            if name in each and topic.partitions > 1
+        }
+        members.update({member: wanted[each] for member, each in members.items() if each in wanted})
+        taken = frozenset().union(*wanted.values())
+        for tp in topics.pop(name):
+            topics.setdefault(parts[tp.partition] if parts[tp.partition] in taken else name, []).append(tp)
 
     # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -316,7 +336,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             if initialized is not None and len(initialized.partitions) == topic.partitions:
                 continue
             partitions = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
-            start = 0 if initialized is not None or from_start else UNKNOWN
+            has_own_retries = topic.retries is not None and topic.retries.group == self.name
+            start = 0 if initialized is not None or from_start or has_own_retries else UNKNOWN
             found += [
                 NewState(name, tp, self._starts.get(tp, start))
                 for tp in partitions

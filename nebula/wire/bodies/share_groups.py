@@ -245,10 +245,18 @@ class DescribeShareGroupOffsetsRequestTopics(TypedDict, total=False):
     partitions: list[int]
 
 
+class DescribeShareGroupOffsetsRequestRetriesBefore(TypedDict, total=False):
+    topic_name: str
+    partition_index: int
+    offset: int
+
+
 class DescribeShareGroupOffsetsRequestGroups(TypedDict, total=False):
     group_id: str
     topics: list[DescribeShareGroupOffsetsRequestTopics] | None
     with_spans: bool
+    retries_before: list[DescribeShareGroupOffsetsRequestRetriesBefore]
+    all_retries: bool
 
 
 class DescribeShareGroupOffsetsRequest(TypedDict, total=False):
@@ -277,6 +285,7 @@ class DescribeShareGroupOffsetsResponseGroups(TypedDict, total=False):
     error_code: int
     error_message: str | None
     with_spans: bool
+    retries: int
 
 
 class DescribeShareGroupOffsetsResponse(TypedDict, total=False):
@@ -288,6 +297,7 @@ class AlterShareGroupOffsetsRequestPartitions(TypedDict, total=False):
     partition_index: int
     start_offset: int
     spans: Buffer
+    kept_before: int
 
 
 class AlterShareGroupOffsetsRequestTopics(TypedDict, total=False):
@@ -298,6 +308,7 @@ class AlterShareGroupOffsetsRequestTopics(TypedDict, total=False):
 class AlterShareGroupOffsetsRequest(TypedDict, total=False):
     group_id: str
     topics: list[AlterShareGroupOffsetsRequestTopics]
+    retry_topic: int
 
 
 class AlterShareGroupOffsetsResponsePartitions(TypedDict, total=False):
@@ -317,6 +328,7 @@ class AlterShareGroupOffsetsResponse(TypedDict, total=False):
     error_code: int
     error_message: str | None
     responses: list[AlterShareGroupOffsetsResponseResponses]
+    retry_topic: int
 
 
 class DeleteShareGroupOffsetsRequestTopics(TypedDict, total=False):

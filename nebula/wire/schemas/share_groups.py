@@ -176,6 +176,11 @@ request 90 DescribeShareGroupOffsets 0 served 0-1
       topic_name string
       partitions int32[]
     with_spans bool 0+ tag 10000 0+
+    retries_before [] 0+ tag 10001 0+
+      topic_name string
+      partition_index int32
+      offset int64
+    all_retries bool 0+ tag 10002 0+
 response 90 DescribeShareGroupOffsets 0
   throttle_time_ms int32
   groups []
@@ -194,6 +199,7 @@ response 90 DescribeShareGroupOffsets 0
     error_code int16
     error_message string null 0+
     with_spans bool 0+ tag 10000 0+
+    retries int64 0+ tag 10001 0+
 request 91 AlterShareGroupOffsets 0 served 0
   group_id string
   topics []
@@ -202,6 +208,8 @@ request 91 AlterShareGroupOffsets 0 served 0
       partition_index int32
       start_offset int64
       spans bytes 0+ tag 10000 0+
+      kept_before int64 0+ tag 10001 0+
+  retry_topic int8 0+ tag 10000 0+
 response 91 AlterShareGroupOffsets 0
   throttle_time_ms int32
   error_code int16
@@ -213,6 +221,7 @@ response 91 AlterShareGroupOffsets 0
       partition_index int32
       error_code int16
       error_message string null 0+
+  retry_topic int8 0+ tag 10000 0+
 request 92 DeleteShareGroupOffsets 0 served 0
   group_id string
   topics []

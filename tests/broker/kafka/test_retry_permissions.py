@@ -40,6 +40,7 @@ class RetryPermissionTests(ApiTestCase):
         self.allow_work()
         self.assertEqual([self.allowed(), self.allowed("__schedules.retry.g")], [{*SEES, "READ", "WRITE"}] * 2)
         self.assertEqual(self.allowed("retry.own"), set())
+        self.assert_ok(self.ask("InitProducerId", transactional_id=None))
 
     def test_jobs_stay_as_secret_as_their_topics(self):
         """If this failed, a user who may read every group could read the failed jobs of every topic."""

@@ -11,6 +11,7 @@ from nebula.broker.replicas.environment import CONTROLLER
 from nebula.client.core.administration.groups import GroupRow
 from nebula.cluster.groups.records import Committed, OffsetWriter
 from nebula.cluster.mirrors import PROMOTED
+from nebula.cluster.schedules import CONFIGS as SCHEDULE_CONFIGS
 from nebula.cluster.shares import RecordState, StoredSpan
 from nebula.cluster.shares.records import ShareKey, pack_spans
 from nebula.errors.client import NotAuthorised, TimedOut
@@ -351,12 +352,44 @@ class QueueTests(GroupCase):
         self.assertEqual(self.position(), (0, given_up._replace(state=RecordState.AVAILABLE)))
         self.assertIn("will run again here: jobs", self.notes())
 
-    def test_waiting_retries_that_are_not_mirrored(self):
-        """If this failed, a promotion would report success, and the jobs that wait for a retry would never run."""
-        self.set_at_source(1)
+    def begin_retries(self):
+        """Let the queue read "retry.jobs", and mirror only "orders"."""
+        self.set_at_source(0)
+        self.source.create("retry.jobs", "a=1")
         self.source.queues["jobs"][TopicPartition("retry.jobs", 0)] = 0, b""
-        self.follow(groups=".*")
-        self.assert_obstacles(r"lose their waiting retries.*: retry\.jobs \[topics\]")
+        self.follow(groups=".*", topics="orders")
+        self.next_round()
+        self.next_round()
+
+    def test_positions_wait_for_their_retries(self):
+        """If this failed, `promote --now` would lose a job that is finished here while its retry is not copied,
+        or a queue whose jobs keep failing would never advance here."""
+        schedules = self.source.create("__schedules.retry.jobs", **SCHEDULE_CONFIGS)
+        self.begin_retries()
+        self.assert_obstacles()
+        self.assertEqual(self.records("retry.jobs"), {0: "a=1"})
+        for start in (1, 2, 3):
+            schedules.open_from = schedules.end  # the mirror gets only the earlier retries
+            schedules.publish(f"job{start}=x")
+            self.set_at_source(start)
+            self.next_round()
+            self.next_round()
+            self.assertEqual(self.position(), (start - 1,))
+        self.assertIn("queues wait for retries that are not copied yet: jobs", str(self.status()["obstacles"]))
+
+    def test_waiting_retries_that_cannot_be_mirrored(self):
+        """If this failed, a promotion would report success, and the jobs that wait for a retry would never run."""
+        self.source.create("__schedules.retry.jobs", **SCHEDULE_CONFIGS)
+        self.create_here("retry.jobs", "other=record")
+        self.begin_retries()
+        self.assertRegex(str(self.status()["obstacles"]), r"retry topics are not mirrored: retry\.jobs \[topics\]")
+        self.assertNotIn("jobs", self.node.groups.shard("jobs").groups)
+
+    def test_a_users_topic_with_the_name_of_the_retry_topic(self):
+        """If this failed, a mirror would copy a topic that was not selected, or wait for it."""
+        self.begin_retries()
+        self.assert_obstacles()
+        self.assertEqual((self.position(), self.node.cluster.topic("retry.jobs")), ((0,), None))
 
     def test_jobs_that_were_finished_here_stay_finished(self):
         """If this failed, a mirror would repeat the jobs of workers that have moved here."""

@@ -202,13 +202,15 @@ class Actions:
     async def _delete_group(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group = text(body, "group")
         self._check(reader, Operation.DELETE, Resource.GROUP, group)
+        retries = await self._internal_calls.retries_before(group, None, reader)
         if doing:
             ask = {"groups_names": [group]}
             await self._internal_calls.run(
                 "DeleteGroups", ask, reader, "results", partial(self._internal_calls.coordinator, group)
             )
         command = shlex.join(["nebula", "group", "delete", group])
-        return ActionOutcome(f"The group {group} and its offsets {'were' if doing else 'would be'} deleted.", command)
+        said = f"The group {group} and its offsets {'were' if doing else 'would be'} deleted."
+        return ActionOutcome(said + _discards(retries, doing), command)
 
     async def _reset(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group, topic, to = text(body, "group"), text(body, "topic"), body.get("to")
@@ -227,9 +229,10 @@ class Actions:
         before, plans, warning = await self._plan_reset(
             group, topic, targets, is_share, to not in ("earliest", "latest"), reader
         )
+        offsets = {(topic, index): at for index, at in targets.items()}
+        retries = await self._internal_calls.retries_before(group, offsets, reader) if is_share else 0
         if doing and is_share:
-            states = {index: (plan.offset, plan.spans) for index, plan in plans.items()}
-            await self._internal_calls.set_share_states(group, topic, states, reader)
+            await self._internal_calls.set_share_states(group, topic, plans, reader)
         elif doing:
             commits = {index: (plan.offset, plan.metadata) for index, plan in plans.items()}
             await self._internal_calls.commit(group, topic, commits, reader)
@@ -238,7 +241,7 @@ class Actions:
             for index, plan in plans.items()
         )
         said = f"{group} {_reset_effects(topic, plans.values(), doing)}{_moved(topic, to, targets)}"
-        return ActionOutcome(said, _reset_command(group, topic, to, only), changes, warning)
+        return ActionOutcome(said + _discards(retries, doing), _reset_command(group, topic, to, only), changes, warning)
 
     async def _plan_reset(
         self, group: str, topic: str, targets: Mapping[int, Offset], is_share: bool, may_keep: bool, reader: Caller
@@ -289,6 +292,11 @@ def _reset_effects(topic: str, plans: Collection[PartitionReset], doing: bool) -
     kept = sum(plan.kept for plan in plans)
     keeps = f" It {'keeps' if doing else 'would keep'} {format_count(kept, 'later record')} that it has finished."
     return f"{', and '.join(effects)}.{keeps if kept else ''}"
+
+
+def _discards(retries: int, doing: bool) -> str:
+    jobs = format_count(retries, "job")
+    return f" This {'discards' if doing else 'would discard'} {jobs} waiting for a retry." if retries else ""
 
 
 def _moved(topic: str, to: object, after: Mapping[int, Offset]) -> str:

@@ -25,8 +25,11 @@ from nebula.broker.monitoring.report_types import DetailedGroupReport
 from nebula.broker.process.clock import Clock, pause, with_timeout
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.registry import BY_KAFKA
+from nebula.levels import OWNED_RETRIES
 from nebula.model import GroupID, NotLeading, Offset
+from nebula.records.group_resets import PartitionReset
 from nebula.records.letters import resend_group
+from nebula.records.retries import retry_topic
 from nebula.wire import errors
 
 VERSIONS = {
@@ -188,13 +191,29 @@ class InternalCalls:
         check(rows := [row for each in topics if each["topic_name"] == topic for row in each["partitions"]])
         return {row["partition_index"]: (row["start_offset"], bytes.fromhex(row.get("spans", ""))) for row in rows}
 
+    async def retries_before(self, group: str, offsets: Mapping[tuple[str, int], Offset] | None, reader: Caller) -> int:
+        """The number of a group's jobs before these offsets that wait in its retry topic. None counts all."""
+        if self._cluster.topic(retry_topic(group)) is None or not self._cluster.finalized(OWNED_RETRIES):
+            return 0
+        rows = [
+            {"topic_name": topic, "partition_index": index, "offset": at}
+            for (topic, index), at in (offsets or {}).items()
+        ]
+        request = {
+            "groups": [{"group_id": group, "topics": [], "retries_before": rows, "all_retries": offsets is None}]
+        }
+        coordinator = partial(self.coordinator, group)
+        response = await self.run("DescribeShareGroupOffsets", request, reader, "groups", coordinator)
+        return int(response["groups"][0]["retries"])
+
     async def set_share_states(
-        self, group: str, topic: str, states: Mapping[int, tuple[Offset, bytes]], reader: Caller
+        self, group: str, topic: str, plans: Mapping[int, PartitionReset], reader: Caller
     ) -> None:
         """The inverse of `share_states`, for a group that has no members."""
         rows = [
-            {"partition_index": index, "start_offset": start, **({"spans": spans.hex()} if spans else {})}
-            for index, (start, spans) in states.items()
+            {"partition_index": index, "start_offset": plan.offset, "kept_before": plan.kept_before}
+            | ({"spans": plan.spans.hex()} if plan.spans else {})
+            for index, plan in plans.items()
         ]
         request = {"group_id": group, "topics": [{"topic_name": topic, "partitions": rows}]}
         coordinator = partial(self.coordinator, group)

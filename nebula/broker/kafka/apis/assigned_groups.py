@@ -55,6 +55,7 @@ from nebula.cluster.shares.records import TOPIC
 from nebula.cluster.topics import INTERNAL, BadTopicName, validate_name
 from nebula.levels import CONSUMER_PROTOCOL, SHARE_GROUPS
 from nebula.model import NebulaError
+from nebula.records.retries import retry_topic
 from nebula.wire import bodies, errors
 
 TASK_OFFSET_INTERVAL_MS, ACCEPTABLE_RECOVERY_LAG = 60_000, 10_000
@@ -190,6 +191,7 @@ class AssignedGroupApi:
                 await self.cluster.wait_for_controller()
             ask.from_start = bool(body.get("from_start")) and not self.shares.has_start(name)
             shard = self.groups.shard(name)
+            self.groups.retries.check_unchanging(name)
             group = known_group(shard, name) if ask.epoch != JOIN_EPOCH else shard.share_group(name)
             response: bodies.ShareGroupHeartbeatResponse = heartbeat_response(await shard.heartbeat(group, ask), group)
         except (GroupError, CallRefused) as refused:
@@ -206,6 +208,11 @@ class AssignedGroupApi:
             text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
             raise GroupError(unsupported_code(self.cluster.caught_up), text)
         names = body["subscribed_topic_names"]
+        if names and len(names) > 1 and (own := retry_topic(body["group_id"])) in names:
+            # A worker adds this topic by itself. It must not fail if the topic is deleted, or gets others' jobs.
+            is_foreign = (topic := self.cluster.topic(own)) is not None and topic.retries is None
+            if not is_foreign and not self.authorizer.may(caller, Operation.READ, Resource.TOPIC, own):
+                names = [name for name in names if name != own]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
         return ShareHeartbeat(

@@ -17,6 +17,7 @@ from nebula.cluster.access.acls import Resource
 from nebula.cluster.groups import Group, GroupError, JoinRequest, JoinResult
 from nebula.cluster.groups.consumer import ConsumerGroup
 from nebula.cluster.groups.migration import heartbeat_classic, join_classic, leave_classic, sync_classic
+from nebula.cluster.groups.share import ShareGroup
 from nebula.wire import bodies, errors
 
 
@@ -233,13 +234,17 @@ class GroupApi:
         return {"error_code": 0, "groups": rows}
 
     async def delete_groups(self, body: bodies.DeleteGroupsRequest, version: int, caller: Caller) -> Any:
-        """DeleteGroups: groups without members, with their offsets."""
+        """DeleteGroups: groups without members, with their offsets and retries."""
 
         async def delete(name: str) -> None:
             shard = self.groups.shard(name, nameless=True)
             if name not in shard.groups:
                 raise GroupError(errors.GROUP_ID_NOT_FOUND)
-            await shard.delete(shard.groups[name])
+            group = shard.groups[name]
+            if isinstance(group, ShareGroup) and not group.live:
+                with self.groups.retries.changing(name):  # first, or a later group of this name could get the retries
+                    await self.groups.retries.delete(group)
+            await shard.delete(group)
 
         return await self.DELETED.each(body, delete)
 

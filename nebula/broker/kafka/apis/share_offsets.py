@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -27,8 +28,11 @@ from nebula.cluster.shares.partition import ShareRefused
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.shares.spans import OffsetRange, StoredSpan
 from nebula.cluster.topics import Topic
-from nebula.levels import SHARE_GROUPS, SHARE_SPANS
+from nebula.levels import OWNED_RETRIES, SHARE_GROUPS, SHARE_SPANS
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
+from nebula.records.group_resets import jobs_without_retries
+from nebula.records.job_selection import JobRange
+from nebula.records.retries import CREATE_TOPIC, RetryTopicStatus, retry_topic
 from nebula.wire import bodies, errors
 
 
@@ -68,8 +72,8 @@ class ShareOffsetApi:
         name, topics = asked["group_id"], asked["topics"]
         try:
             shard = self._shard(name)
-            if topics is None:
-                group = shard.groups.get(name)  # as in Kafka, other kinds of group have no share offsets
+            group = shard.groups.get(name)
+            if topics is None:  # as in Kafka, other kinds of group have no share offsets
                 initialized = group.initialized.values() if isinstance(group, ShareGroup) else ()
                 wanted = [(topic.name, sorted(topic.partitions)) for topic in initialized]
                 wanted = [
@@ -78,7 +82,18 @@ class ShareOffsetApi:
             else:
                 wanted = [(topic["topic_name"], topic["partitions"]) for topic in topics]
             with_spans = bool(asked.get("with_spans")) and self.cluster.finalized(SHARE_SPANS)
-            rows = [await self._topic(name, topic, numbers, caller, with_spans) for topic, numbers in wanted]
+            rows: list[Any] = [None] * len(wanted)
+            own = retry_topic(name)  # it comes last, because jobs move there from the other topics
+            for index in sorted(range(len(wanted)), key=lambda index: wanted[index][0] == own):
+                rows[index] = await self._topic(name, *wanted[index], caller, with_spans)
+            jobs = [
+                JobRange(row["topic_name"], row["partition_index"], 0, row["offset"])
+                for row in asked.get("retries_before") or ()
+                if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, row["topic_name"])
+            ]
+            retries = 0
+            if isinstance(group, ShareGroup) and (jobs or asked.get("all_retries")):
+                retries = await self.groups.retries.count(group, jobs or None)
         except (GroupError, ShareRefused) as refused:
             return {
                 "group_id": name,
@@ -86,7 +101,14 @@ class ShareOffsetApi:
                 "error_code": code_of(refused),
                 "error_message": message_of(refused),
             }
-        return {"group_id": name, "topics": rows, "error_code": 0, "error_message": None, "with_spans": with_spans}
+        return {
+            "group_id": name,
+            "topics": rows,
+            "error_code": 0,
+            "error_message": None,
+            "with_spans": with_spans,
+            "retries": retries,
+        }
 
     async def _topic(self, group: str, name: str, numbers: Sequence[int], caller: Caller, with_spans: bool) -> Any:
         topic = self.cluster.topic(name)
@@ -104,7 +126,15 @@ class ShareOffsetApi:
         keys = [ShareKey(group, topic.topic_id, number) for number in numbers]
         firsts = [(key, log.first) for key, log in zip(keys, logs, strict=True)]
         states = await self.shares.states.describe(firsts, with_spans=with_spans, strict=True)
+        scheduled = 0
+        if name == retry_topic(group) and not with_spans:  # copies and resets need no lag
+            # In this order, a job that moves between the topic and its schedules is counted at least once.
+            scheduled = await self.groups.retries.scheduled(group)
+            logs = await self._logs(topic, numbers)
         rows = [_row(number, state, log.end) for number, state, log in zip(numbers, states, logs, strict=True)]
+        for row in rows if scheduled else ():
+            if row["partition_index"] == 0 and row["lag"] >= 0:
+                row["lag"] += scheduled
         return {"topic_name": name, "topic_id": bytes.fromhex(topic.topic_id), "partitions": rows}
 
     async def _logs(self, topic: Topic, numbers: Iterable[int]) -> list[OffsetRange]:
@@ -133,15 +163,53 @@ class ShareOffsetApi:
         name = body["group_id"]
         try:
             self._shard(name)
+            if body.get("retry_topic"):
+                status = await self._set_up_retries(body, caller)
+                return {"error_code": 0, "error_message": None, "responses": [], "retry_topic": status}
             spans, codes = await self._spans(body)
             if self.cluster.topic(TOPIC) is None:
                 await self.topics.ensure(TOPIC)
             shard = self._shard(name)
             group = shard.share_group(name)
             _empty(group)
+            with self._changing_retries(name):
+                await self._reset(shard, group, body, spans, codes)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
+        return {
+            "error_code": 0,
+            "error_message": None,
+            "responses": [self._altered(asked, codes) for asked in body["topics"]],
+        }
+
+    async def _set_up_retries(self, body: bodies.AlterShareGroupOffsetsRequest, caller: Caller) -> RetryTopicStatus:
+        """Handle a worker's request for its retry topic, which names the worker's topics without partitions."""
+        name, creates = body["group_id"], body["retry_topic"] == CREATE_TOPIC
+        if not self.cluster.finalized(OWNED_RETRIES):
+            return RetryTopicStatus.UNMANAGED
+        if not isinstance(group := self._shard(name).groups.get(name), ShareGroup):
+            is_missing = not creates and self.cluster.topic(retry_topic(name)) is None
+            return RetryTopicStatus.MISSING if is_missing else RetryTopicStatus.NO_GROUP
+        topics = sorted({row["topic_name"] for row in body["topics"] if self.cluster.topic(row["topic_name"])})
+        if any(row["topic_name"] == retry_topic(name) for row in body["topics"]):
+            topics.append(retry_topic(name))
+        may_read = partial(self.authorizer.may, caller, Operation.READ, Resource.TOPIC, retry_topic(name))
+        return await self.groups.retries.set_up(group, topics, creates, may_read)
+
+    def _changing_retries(self, name: str) -> AbstractContextManager[None]:
+        return self.groups.retries.changing(name) if self.cluster.topic(retry_topic(name)) else nullcontext()
+
+    async def _reset(
+        self,
+        shard: GroupShard,
+        group: ShareGroup,
+        body: bodies.AlterShareGroupOffsetsRequest,
+        spans: dict[TopicPartition, list[StoredSpan]],
+        codes: dict[TopicPartition, int],
+    ) -> None:
+        """Set the start offsets, add each outcome to `codes`, and discard the retries that the reset replaces."""
         new: list[NewState] = []
+        jobs: dict[TopicPartition, list[JobRange]] = {}
         for asked in body["topics"]:
             topic = self.cluster.topic(asked["topic_name"])
             group.offsets.wanted |= topic is not None
@@ -154,6 +222,8 @@ class ShareOffsetApi:
                 elif tp not in codes:
                     state = TopicIdPartition(bytes.fromhex(topic.topic_id), tp.partition)
                     new.append(NewState(tp.topic, state, row["start_offset"], spans.get(tp, ())))
+                    if tp in group.partitions and not topic.copies_offsets:  # restored positions keep their retries
+                        jobs[tp] = jobs_without_retries(tp, new[-1].start, row.get("kept_before", 0), new[-1].spans)
         outcomes, saved = await shard.states.initialize(group, new), 0
         group.mark_initialized([row for row, code in zip(new, outcomes, strict=True) if not code])
         try:
@@ -164,11 +234,7 @@ class ShareOffsetApi:
         codes |= {
             TopicPartition(row.topic, row.tp.partition): code or saved for row, code in zip(new, outcomes, strict=True)
         }
-        return {
-            "error_code": 0,
-            "error_message": None,
-            "responses": [self._altered(asked, codes) for asked in body["topics"]],
-        }
+        await self.groups.retries.discard(group, [each for tp in jobs if not codes[tp] for each in jobs[tp]])
 
     async def _spans(
         self, body: bodies.AlterShareGroupOffsetsRequest

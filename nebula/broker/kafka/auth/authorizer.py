@@ -127,6 +127,9 @@ class Authorizer:
         known = self._known.get(key)
         if known is None:
             known = caller.principal in self.super_users or acls.somewhere(requester(caller), operation, resource)
+            if not known and resource is Resource.TOPIC:  # a worker may write nothing but its retries
+                topics = self.cluster.state.topics.topics.values()
+                known = any(self.may(caller, operation, resource, each.name) for each in topics if each.retries)
             self._known[key] = known
         return known
 

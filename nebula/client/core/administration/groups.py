@@ -17,6 +17,7 @@ from nebula.client.core.consuming.starts import Start, partition_offsets, starts
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_committed
 from nebula.client.core.membership.coordinated_group import LEAVES
+from nebula.client.core.producing.schedules import cluster_level
 from nebula.compat.rows import unpacked_as
 from nebula.errors.client import (
     ClientError,
@@ -28,9 +29,11 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
+from nebula.levels import OWNED_RETRIES
 from nebula.model import DecodeError, TopicPartition
 from nebula.records.committed_progress import progress_of
 from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
+from nebula.records.retries import retry_topic
 from nebula.wire.errors import COORDINATOR_LOAD_IN_PROGRESS, TOPIC_AUTHORIZATION_FAILED
 
 if TYPE_CHECKING:
@@ -126,6 +129,8 @@ class GroupReset(dict[TopicPartition, int]):
     """Records after the target that a worker has finished, and that stay finished."""
     is_out_of_range: bool = False
     """Whether the target is an offset that some partition does not have."""
+    discarded_retries: int = 0
+    """A queue's jobs before the target that wait in its retry topic, and will not run. `skipped` omits them."""
 
 
 def _listed(response: bodies.ListGroupsResponse) -> set[GroupRow]:
@@ -341,7 +346,8 @@ class GroupCalls:
             raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")
 
     async def share_offsets(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, int]]:
-        """Where a share group is in each partition, and how many records it has not settled there."""
+        """Where a share group is in each partition, and how many records it has not settled there.
+        The first partition of its retry topic also counts the scheduled retries."""
         body: bodies.DescribeShareGroupOffsetsRequest = {"groups": [{"group_id": name, "topics": None}]}
         response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
         return {
@@ -350,6 +356,29 @@ class GroupCalls:
             for row in topic["partitions"]
             if row["start_offset"] >= 0
         }
+
+    async def retries_before(self, name: str, offsets: Mapping[TopicPartition, int] | None, deadline: float) -> int:
+        """The number of a share group's jobs before these offsets that wait in its retry topic. None counts all."""
+        if await cluster_level(self._cluster, deadline) < OWNED_RETRIES:
+            return 0
+        rows: list[bodies.DescribeShareGroupOffsetsRequestRetriesBefore] = [
+            {"topic_name": tp.topic, "partition_index": tp.partition, "offset": at}
+            for tp, at in (offsets or {}).items()
+        ]
+        body: bodies.DescribeShareGroupOffsetsRequest = {
+            "groups": [{"group_id": name, "topics": [], "retries_before": rows, "all_retries": offsets is None}]
+        }
+        response = await self._ask(name, apis.DESCRIBE_SHARE_OFFSETS, body, lambda it: it["groups"][0], deadline)
+        return response.get("retries", 0)
+
+    async def retry_topic_status(self, name: str, topics: Sequence[str], request: int, deadline: float) -> int:
+        """Ask for the retry topic of a worker that reads `topics`, and return a `RetryTopicStatus`."""
+        body: bodies.AlterShareGroupOffsetsRequest = {
+            "group_id": name,
+            "topics": [{"topic_name": topic, "partitions": []} for topic in topics],
+            "retry_topic": request,
+        }
+        return (await self._ask(name, apis.ALTER_SHARE_OFFSETS, body, lambda it: it, deadline)).get("retry_topic", 0)
 
     async def share_states(self, name: str, deadline: float) -> dict[TopicPartition, tuple[int, bytes | None]]:
         """A share group's start offset in each partition, and the packed state of later records; None if the broker
@@ -415,6 +444,8 @@ class GroupCalls:
             else:
                 lag = shared[tp][1] if tp in shared else 0 if tp in committed else -1
                 offset = end - lag
+                if tp in shared and tp.topic == retry_topic(name):  # its lag includes retries without an offset
+                    offset = commit.offset
             rows.append(Lag(*tp, commit.offset, ends[tp], lag, commit.metadata, readers.get(tp, "")))
             if lag > 0 and offset < end:
                 due[tp] = offset
@@ -472,6 +503,7 @@ class GroupCalls:
         targets = await offsets_at(cluster, starts, deadline)
         is_shared = await self._is_shared(name, deadline)
         plans = await self._plan_reset(name, is_shared, targets, to not in ("earliest", "latest"), deadline)
+        retries = await self.retries_before(name, targets, deadline) if is_shared else 0
         if is_shared and not dry:
             await self._set_share_offsets(name, plans, deadline)
         elif not dry:
@@ -481,6 +513,7 @@ class GroupCalls:
         result.skipped = sum(plan.skipped for plan in plans.values())
         result.repeated = sum(plan.repeated for plan in plans.values())
         result.kept = sum(plan.kept for plan in plans.values())
+        result.discarded_retries = retries
         result.is_out_of_range = any(isinstance(at, int) and 0 <= at != targets[tp] for tp, at in starts.items())
         return result
 
@@ -505,7 +538,12 @@ class GroupCalls:
                 {
                     "topic_name": topic,
                     "partitions": [
-                        {"partition_index": tp.partition, "start_offset": plans[tp].offset, "spans": plans[tp].spans}
+                        {
+                            "partition_index": tp.partition,
+                            "start_offset": plans[tp].offset,
+                            "spans": plans[tp].spans,
+                            "kept_before": plans[tp].kept_before,
+                        }
                         for tp in tps
                     ],
                 }
@@ -582,7 +620,9 @@ class GroupCalls:
                 row = row_of(response)
                 if code := row["error_code"]:
                     is_hidden = code == TOPIC_AUTHORIZATION_FAILED
-                    coordinator.refused(code, " reads a topic that this user may not describe" if is_hidden else "")
+                    is_about_shares = api_key in (apis.DESCRIBE_SHARE_OFFSETS, apis.ALTER_SHARE_OFFSETS)
+                    reason = f": {text}" if is_about_shares and (text := row.get("error_message")) else ""
+                    coordinator.refused(code, " reads a topic that this user may not describe" if is_hidden else reason)
                 return row
             except ClientError as failed:
                 if failed.retriable and doubts is not None:

@@ -382,6 +382,12 @@ class CoordinatedGroupConsumer(GroupConsumer):
         self.membership.add_topic(topic)
         self._beat_soon()
 
+    def remove_topic(self, topic: str) -> None:
+        """The inverse of `add_topic`."""
+        self.membership.topics = [each for each in self.membership.topics if each != topic]
+        self.membership.repeat_subscription()
+        self._beat_soon()
+
     def _may_be_over(self) -> bool:
         """Whether the member that holds this instance ID may be a killed predecessor, whose session expires soon."""
         now = self._loop.now

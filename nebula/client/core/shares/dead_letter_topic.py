@@ -18,7 +18,6 @@ from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, N
 from nebula.errors.permissions import command
 from nebula.model import TopicPartition
 from nebula.records.letters import topic_name_part
-from nebula.records.retries import retry_topic
 
 TOPIC_CONFIG, COPY_CONFIG = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
 RECHECK_S = 5.0
@@ -109,14 +108,13 @@ class QueueDeadLetters:
                 await cluster.loop.sleep(cluster.settings.retry_first)
 
     def _acl_advice(self) -> str:
-        """The commands for all ACLs of a queue's own topics, because a refusal names only the first that is missing."""
+        """The commands for all ACLs of the set-up, because a refusal names only the first that is missing."""
         user = self._cluster.settings.user or "USER"
         commands = (
             command(user, "DESCRIBE_CONFIGS,ALTER_CONFIGS", "GROUP", self._group),
             command(user, "CREATE,WRITE", "TOPIC", self._topic),
-            command(user, "CREATE,READ,WRITE", "TOPIC", retry_topic(self._group)),
         )
-        return f"To allow this topic and a worker's retry topic, run: {'; '.join(commands)}"
+        return f"To allow it, run: {'; '.join(commands)}"
 
     def _warn(self, reason: str, advice: str = f"See {TOPIC_CONFIG} in the manual") -> None:
         if not self._warned:

@@ -215,6 +215,8 @@ class ShareFetcher:
         """The end of the queue's latest pause, according to the latest fetch; 0 if there was none."""
         self.reset = None
         self.closed = False
+        self.tolerate: Callable[[str, ClientError], bool] = lambda _topic, _error: False
+        """Returns whether the member continues after this error of a topic, although it is not retriable."""
         self.dead_letters = QueueDeadLetters(cluster, member, self)
 
     def pump_soon(self) -> None:
@@ -391,7 +393,7 @@ class ShareFetcher:
         self._overdue.at(self._loop.now + OVERDUE_S)
 
     def _passed(self, each: SharePosition, error: ClientError) -> None:
-        if error.retriable or isinstance(error, ServerError):
+        if error.retriable or isinstance(error, ServerError) or self.tolerate(each.tp.topic, error):
             self._cluster.metadata.lost(each.tp)
             self._outage.failed(each.tp, error)
         else:

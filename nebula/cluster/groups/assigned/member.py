@@ -13,6 +13,7 @@ from hashlib import blake2b
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from nebula.cluster.groups.group_error import GroupError
+from nebula.records.retries import RetryOwner
 from nebula.wire import errors
 
 NEVER = float("inf")
@@ -291,6 +292,7 @@ class ConsumedTopic(NamedTuple):
 
     topic_id: bytes
     partitions: int
+    retries: RetryOwner | None = None
 
 
 def hash_topics(names: Iterable[str], find: Callable[[str], ConsumedTopic | None]) -> int:
@@ -301,5 +303,7 @@ def hash_topics(names: Iterable[str], find: Callable[[str], ConsumedTopic | None
         topic = find(name)
         if topic is not None:
             digest.update(topic.topic_id + topic.partitions.to_bytes(4, "big"))
+            if topic.retries is not None:
+                digest.update(",".join(topic.retries.topics).encode())
             found = True
     return int.from_bytes(digest.digest(), "big", signed=True) if found else 0

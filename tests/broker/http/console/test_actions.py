@@ -159,7 +159,12 @@ class EffectTests(ConsoleCase):
         reset = {"group": "jobs", "topic": "orders", "to": "latest", "partition": 0}
         self.act("group-reset", **reset, preview=True)
         self.assertEqual(self.refused("group-reset", **reset).status, 409)
-        topics = [{"topic_name": "orders", "partitions": [{"partition_index": 0, "start_offset": 3, "spans": b""}]}]
+        topics = [
+            {
+                "topic_name": "orders",
+                "partitions": [{"partition_index": 0, "start_offset": 3, "kept_before": 0, "spans": b""}],
+            }
+        ]
         self.assertEqual(kafka.bodies("AlterShareGroupOffsets"), [{"group_id": "jobs", "topics": topics}])
 
     def test_a_forward_reset_keeps_finished_records(self):

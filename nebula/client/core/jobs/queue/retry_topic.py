@@ -5,7 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 from nebula.client.core.administration.acls import OPERATIONS
 from nebula.client.core.administration.admin import TopicCalls
@@ -32,9 +34,18 @@ from nebula.errors.client import (
     UnsupportedByBroker,
 )
 from nebula.errors.permissions import command
-from nebula.levels import SCHEDULES
+from nebula.levels import OWNED_RETRIES, SCHEDULES
 from nebula.model import TopicPartition
-from nebula.records.retries import RetryState, job_headers, retry_id, retry_topic
+from nebula.records.retries import (
+    CREATE_TOPIC,
+    FIND_TOPIC,
+    GROUP_CONFIG,
+    RetryState,
+    RetryTopicStatus,
+    job_headers,
+    retry_id,
+    retry_topic,
+)
 from nebula.records.schedules import DUE_MS, schedule_topic
 from nebula.wire import errors
 
@@ -55,6 +66,10 @@ POLL_S = 0.1
 """Seconds between two checks of whether the group has begun to read the retry topic."""
 MAX_PASS_ON_S = 60.0
 """The longest pause of a retry that keeps reaching workers which do not read its job's topic."""
+FOREIGN_TOPIC = (
+    "a user's own topic has that name. If it is meant for the retries, and may be deleted with the group, "
+    "give it the config {config}"
+)
 
 
 class RetryTopic:
@@ -70,6 +85,8 @@ class RetryTopic:
         self._group = consumer.coordinator.group
         self.name = retry_topic(self._group)
         self._schedules = schedule_topic(self.name)
+        self._topics = consumer.membership.topics
+        """The topics that the program has named."""
         self.is_checked = False
         """Whether the worker has looked for retries that earlier workers have left."""
         self._set_up: Task[bytes] | None = None
@@ -81,20 +98,66 @@ class RetryTopic:
 
     async def discover(self) -> None:
         """Subscribe once the topic exists, because any worker of the group must be able to run a retry."""
-        while self._consumer.closed is None and self.name not in self._consumer.membership.topics:
+        may_ask_for_topic = True
+        while self._consumer.closed is None:
             try:
-                if await self._is_readable():
-                    await self.set_up()
+                if self.name not in self._consumer.membership.topics:
+                    status = await self._status(FIND_TOPIC, self._loop.now + self._cluster.settings.request_timeout)
+                    if status in (RetryTopicStatus.READY, RetryTopicStatus.MIXED):
+                        self._consumer.add_topic(self.name)
+                    is_unmanaged = status == RetryTopicStatus.UNMANAGED and may_ask_for_topic
+                    if status == RetryTopicStatus.READY or (is_unmanaged and await self._is_readable()):
+                        await self.set_up()
             except (CancelledByCaller, ClientClosed):
                 raise
             except NotAuthorised:
-                return  # each further refusal would be in the broker's log
+                may_ask_for_topic = False  # each further refusal would be in the broker's log
             except ClientError:
                 pass
             finally:
                 self.is_checked = True
             await self._loop.sleep(DISCOVERY_S)
         self.is_checked = True
+
+    def tolerate(self, topic: str, error: ClientError) -> bool:
+        """Whether the worker can continue after a refused fetch. It does without the retry topic if that was deleted,
+        or has got the retries of a topic that this worker may not read."""
+        if topic != self.name or topic in self._topics or not isinstance(error, NotAuthorised):
+            return False
+        if topic in self._consumer.membership.topics:
+            self.warn_unusable(error)
+            self._set_up = None
+            self._consumer.remove_topic(topic)
+        return True
+
+    async def _status(self, request: int, deadline: float) -> int:
+        """Ask the group's coordinator for the topic, once the group exists."""
+        if await cluster_level(self._cluster, deadline) < OWNED_RETRIES:
+            return RetryTopicStatus.UNMANAGED
+        ask = partial(GroupCalls(self._cluster).retry_topic_status, self._group, self._topics, request, deadline)
+        while (status := await ask()) == RetryTopicStatus.NO_GROUP:
+            if self._loop.now >= deadline or self._consumer.closed is not None:
+                raise TimedOut(f"no worker has joined group {self._group!r}")
+            await self._loop.sleep(POLL_S)
+        return status
+
+    async def _create(self, deadline: float) -> None:
+        """Create the topic, unless it exists. :raises ClientError: this worker cannot store retries in it."""
+        cluster = self._cluster
+        match await self._status(CREATE_TOPIC, deadline):
+            case RetryTopicStatus.MISSING:
+                raise NoSuchTopic(f"no topic of group {self._group!r} is open yet")
+            case RetryTopicStatus.FOREIGN | RetryTopicStatus.MIXED:
+                raise TopicExists(FOREIGN_TOPIC.format(config=f"{GROUP_CONFIG}={quote(self._group)}"))
+            case RetryTopicStatus.DENIED:
+                raise cluster.refusal(errors.TOPIC_AUTHORIZATION_FAILED, self.name, "READ", "TOPIC", self.name)
+            case RetryTopicStatus.UNMANAGED if await cluster_level(cluster, deadline) < SCHEDULES:
+                raise UnsupportedByBroker(UNSUPPORTED)
+            case RetryTopicStatus.UNMANAGED if await cluster.missing_topics([self.name], deadline):
+                admin = TopicCalls(cluster)
+                size = await size_for_copies(admin, self._topics, deadline)
+                with suppress(TopicExists):
+                    await admin.create(self.name, deadline, 1, configs={"max.message.bytes": size})
 
     def set_up(self) -> Task[bytes]:
         """Make the topic ready for schedules, unless it is. The task fails with a ClientError if that is impossible."""
@@ -105,13 +168,7 @@ class RetryTopic:
     async def _prepare(self) -> bytes:
         cluster, deadline = self._cluster, self._loop.now + self._cluster.settings.timeout
         try:
-            if await cluster_level(cluster, deadline) < SCHEDULES:
-                raise UnsupportedByBroker(UNSUPPORTED)
-            if await cluster.missing_topics([self.name], deadline):
-                admin = TopicCalls(cluster)
-                size = await size_for_copies(admin, self._consumer.membership.topics, deadline)
-                with suppress(TopicExists):
-                    await admin.create(self.name, deadline, 1, configs={"max.message.bytes": size})
+            await self._create(deadline)
             cluster.metadata.topics.pop(self._schedules, None)  # it may have been deleted
             await find_schedule_topic(cluster, self._schedules, deadline, bool, bool)
             identity = (await cluster.topic(self._schedules, deadline)).id
@@ -145,6 +202,7 @@ class RetryTopic:
     async def _has_begun(self, deadline: float) -> bool:
         """Subscribe, and return whether the group has stored a start offset for each partition.
         A group that starts at the latest offset would skip a retry that arrives before that."""
+        self._consumer.membership.repeat_subscription()  # the coordinator ignores the topic while it is denied
         self._consumer.add_topic(self.name)
         partitions = range(len((await self._cluster.topic(self.name, deadline)).leaders))
         begun = await GroupCalls(self._cluster).share_offsets(self._group, deadline)
@@ -166,7 +224,7 @@ class RetryTopic:
             await self._publisher.one(self._schedules, self._publisher.prepared(*stored))
             if (known := metadata.topics.get(self._schedules)) is not None and known.id != identity:
                 raise NoSuchTopic(f"{self.name} was deleted")
-        except NoSuchTopic:
+        except (NoSuchTopic, NotAuthorised):  # the group's permissions end with the topic
             if self._set_up is set_up:
                 self._set_up = None
             raise
@@ -197,11 +255,6 @@ class RetryTopic:
 
     def pass_on(self, job: QueueJob, state: RetryState) -> NextAttempt:
         """When a retry is to come again, unchanged, for a worker of the group that reads its job's topic."""
-        self._warn(
-            (state.topic, self.name),
-            f"other workers of group {self._group!r} read {state.topic!r}, which this one does not. That delays their "
-            "retries, because each worker gets some: give workers with different topics different groups",
-        )
         if (late_s := self._late_s(job, state)) >= MAX_PASS_ON_S:
             self._warn(
                 state.topic,
@@ -222,7 +275,10 @@ class RetryTopic:
         """Log that jobs cannot wait here, once for each kind of error."""
         if isinstance(error, NotAuthorised) and error.kafka_code == errors.TOPIC_AUTHORIZATION_FAILED:
             grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.name)
-            error = NotAuthorised(f"the worker must create, read and write that topic. To allow it, run: {grant}")
+            error = NotAuthorised(
+                f"the worker needs `read` on all topics of its group, and cluster level {OWNED_RETRIES}. "
+                f"Otherwise, run: {grant}"
+            )
         which = "a job" if isinstance(error, RecordTooLarge) else "jobs"
         self._warn(
             type(error),

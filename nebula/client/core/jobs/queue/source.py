@@ -91,6 +91,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         self.fetcher.attach(self, scheduler)
         self._retry_topic = RetryTopic(cluster, publisher, consumer, options.clock_ahead_ms)
         if options.rules is not None:
+            self.fetcher.tolerate = self._retry_topic.tolerate
             self._loop.background(self._retry_topic.discover())
             if options.rules.retry_for is not None:  # report a missing permission now, and not in the first outage
                 self._retry_topic.set_up().then(self._check_set_up)

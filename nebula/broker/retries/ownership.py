@@ -1,0 +1,114 @@
+"""Creates retry topics, adopts those that workers of 0.6.0 have created, and keeps them in step with their groups."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from contextlib import suppress
+
+from nebula.broker.control.change_refusals import ClusterChangeRefused, TopicNameTaken, UnknownTopic, result_or_raise
+from nebula.broker.control.creation import TopicCreation, count_leaderships, place_partitions
+from nebula.broker.control.view import ClusterView
+from nebula.broker.retries.calls import scan_retries
+from nebula.cluster.commands import AddPartitions, DeleteTopic, EditConfigs
+from nebula.cluster.configs import FENCED, MAX_BATCH, effective_config
+from nebula.cluster.groups.share import ShareGroup
+from nebula.cluster.topics import Topic
+from nebula.model import GroupID, Offset
+from nebula.records.letters import LETTER_BYTES
+from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryOwner, retry_topic
+
+EXAMINED_RETRIES = 1000
+"""The records at the start of each partition that must all be retries, for a topic to be adopted."""
+MAX_RETRY_PARTITIONS = 32
+"""Beyond so many topics of one group, several share a partition of its retry topic."""
+
+
+def is_closed(topic: Topic) -> bool:
+    """Whether a topic must stay equal to one in another cluster or in a backup (rule 3)."""
+    return topic.copies_offsets or topic.own.get(FENCED) == "true"
+
+
+class RetryOwnership:
+    """Each coroutine raises a NebulaError if the controller or a leader is unavailable, or refuses."""
+
+    def __init__(self, cluster: ClusterView, creation: TopicCreation) -> None:
+        self._cluster, self._creation = cluster, creation
+        self._foreign: set[str] = set()
+        """The IDs of the topics in which a user's own record was found."""
+        self._empty_until: dict[GroupID, Offset] = {}
+        """The offset before which each examined partition has no record that tells."""
+
+    async def create(self, group: str, topics: Collection[str]) -> None:
+        """Create a retry topic, with space for the largest record of `topics` and its new headers."""
+        known = (self._cluster.state.topics.topics[name].configs for name in topics)
+        size = max(int(effective_config(configs, "max.message.bytes")) for configs in known) + LETTER_BYTES
+        configs = RetryOwner(group, tuple(topics)).configs() | {"max.message.bytes": str(min(size, MAX_BATCH))}
+        with suppress(TopicNameTaken):
+            await self._creation.create(self._creation.plan(retry_topic(group), 1, configs=configs))
+
+    async def adopt(self, group: ShareGroup, is_wanted: bool) -> None:
+        """Give the group the topic of its name, if workers have made that (rule 2).
+
+        :param is_wanted: whether a worker asks for a retry topic, whose program does not read this topic itself.
+        """
+        name = retry_topic(group.name)
+        topic, schedules = self._cluster.topic(name), self._cluster.state.topics.schedules_of(name)
+        if topic is None or is_closed(topic):
+            return
+        read = {each.name for each in group.initialized.values() if self._cluster.topic(each.name)} - {name}
+        if (owner := self._cluster.state.topics.retry_owner(name)) == (group.name, ()) and read:
+            await self._name_owner(topic, group.name, read)  # an operator has named only the group
+        if owner is not None or schedules is None or topic.topic_id in self._foreign:
+            return
+        # A program's first schedule follows the creation of its schedule topic at once. Only workers leave it empty.
+        log = schedules.partitions[0].group
+        was_examined = log in self._empty_until
+        counts = [await self._count_retries(each.group) for each in (*schedules.partitions, *topic.partitions)]
+        is_unused = was_examined and not self._empty_until[log]
+        if None in counts:
+            self._foreign.add(topic.topic_id)
+        elif any(counts) or ((name, 0) in group.partitions and (is_wanted or is_unused)):
+            await self._name_owner(topic, group.name, read)
+
+    async def _count_retries(self, partition: GroupID) -> int | None:
+        """The number of retries with which a partition begins; None if another record is among them."""
+        count, at, end = 0, self._empty_until.get(partition, 0), None
+        while end is None or (at < end and count < EXAMINED_RETRIES):
+            scan = await self._cluster.ask_leader(partition, scan_retries, partition, at, None)
+            selected, others, at, end = scan
+            if others:
+                return None
+            if not (count := count + len(selected)):
+                self._empty_until[partition] = at
+        return count
+
+    async def _name_owner(self, topic: Topic, group: str, topics: Iterable[str]) -> None:
+        configs = RetryOwner(group, tuple(sorted(topics))).configs()
+        edits = (GROUP_CONFIG, "set", configs[GROUP_CONFIG]), (TOPICS_CONFIG, "append", configs[TOPICS_CONFIG])
+        if (current := self._cluster.topic(topic.name)) is not None and current.topic_id == topic.topic_id:
+            result_or_raise(await self._cluster.submit(EditConfigs("topic", topic.name, edits)))
+
+    async def follow(self, group: ShareGroup, joining: Collection[str] = ()) -> None:
+        """Record the topics of the members that read the retry topic, and `joining`, which are those of one more.
+        If they read different topics, give each topic a partition."""
+        topic = self._cluster.state.topics.retries_of(group.name)
+        if topic is None or topic.retries is None or is_closed(topic):
+            return
+        subscriptions = {member.topics for member in group.roster if topic.name in member.topics}
+        subscriptions |= {frozenset((*joining, topic.name))} if joining else set()
+        subscriptions = {frozenset(filter(self._cluster.topic, each)) for each in subscriptions}
+        if new := set[str]().union(*subscriptions).difference(topic.retries.topics, [topic.name]):
+            await self._name_owner(topic, group.name, new)
+        count, wanted = len(topic.partitions), min(len(topic.retries.topics) + len(new), MAX_RETRY_PARTITIONS)
+        if len(subscriptions) > 1 and count < wanted:
+            state = self._cluster.state
+            with suppress(ClusterChangeRefused):  # workers then pass each other's retries on, until the next attempt
+                added = place_partitions(state, wanted - count, len(topic.partitions[0].goal), count_leaderships(state))
+                await self._creation.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
+
+    async def delete(self, retries: Topic) -> None:
+        """Delete a retry topic. Its schedules go first, so that another attempt still finds the topic."""
+        for topic in filter(None, (self._cluster.state.topics.schedules_of(retries.name), retries)):
+            term = max(self._cluster.leader(each.group)[1] for each in topic.partitions)
+            with suppress(UnknownTopic):
+                result_or_raise(await self._cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))

@@ -1,0 +1,157 @@
+"""A queue's retries follow its lag, its resets and its deletion. Real workers and a real node, in simulated time."""
+
+from datetime import timedelta
+
+from nebula.client import Retry
+from nebula.client.core.jobs.queue.retry_topic import RetryTopic
+from nebula.errors import ClientError
+from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
+from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
+
+TIER = "quick"
+ALSO_TESTS = ("broker/coordinators", "client")
+
+
+class RetryCase(SceneCase):
+    def postpone(self, *pauses, topic=MAILS):
+        """Let a worker postpone a new job by each of these times, and stop."""
+
+        def handle(job):
+            self.note(job)
+            raise Retry(float(job.value), count=False)
+
+        self.do(self.admin.publish_many(topic, [(None, str(each)) for each in pauses]))
+        worker = Program(self.cluster, handle, topic)
+        self.wait_for(len(pauses))
+        self.cluster.run_for(1.0)
+        worker.deploy()
+        self.cluster.run_for(0.5)
+        self.seen.clear()
+
+    def remaining(self, topics=MAILS):
+        """The offsets of the jobs that a new worker gets until the lag is 0."""
+        Program(self.cluster, self.note, topics)
+        self.cluster.run_for(1.0)
+        self.cluster.drain((MAILS,))
+        return sorted(job.offset for job in self.seen)
+
+    def lag(self):
+        return sum(row.lag for row in self.do(self.admin.group_lag(MAILS)))
+
+    def owner(self):
+        configs = self.do(self.admin.topic_configs(RETRIES))
+        return configs[GROUP_CONFIG].value, configs[TOPICS_CONFIG].value
+
+    def as_released_workers(self):
+        """Let workers create the topic themselves, and use any topic of its name, as those of 0.6.0 do."""
+
+        async def unmanaged(*_arguments):
+            return RetryTopicStatus.UNMANAGED
+
+        return self.patch(RetryTopic, "_status", unmanaged)
+
+
+class LagTests(RetryCase):
+    def test_waiting_retries_are_lag(self):
+        """If this failed, a script that waits for a lag of 0 would go on too early, or an alert would fire."""
+        self.postpone(4, 4, 4)
+        rows = self.do(self.admin.group_lag(MAILS, seconds=True))
+        self.assertEqual([(row.topic, row.lag, row.seconds) for row in rows], [(MAILS, 0, 0), (RETRIES, 3, 0)])
+        (row,) = self.do(self.admin.report("groups"))["rows"]
+        self.assertEqual(row["lag"], 3)
+        self.assertEqual((self.remaining(), self.lag()), ([0, 1, 2], 0))
+
+
+class ResetTests(RetryCase):
+    def reset(self, to, **options):
+        return self.do(self.admin.reset_group(MAILS, MAILS, to, **options)).discarded_retries
+
+    def test_skipped_and_repeated_jobs(self):
+        """If this failed, a skipped job would run, a repeated one would run twice, or another topic's would be lost.
+        Half of the retries are due at the reset."""
+        self.postpone(5, 12, topic=REPORTS)
+        self.postpone(2, 12, 4, 12)
+        self.cluster.run_for(3.5)
+        lag = self.lag()
+        self.assertEqual((self.reset("latest", dry_run=True), self.lag()), (4, lag))
+        self.assertEqual([self.reset(2), self.reset(2)], [2, 0])
+        self.assertEqual(self.remaining([MAILS, REPORTS]), [0, 1, 2, 3])
+        self.assertEqual({job.topic for job in self.seen if job.offset < 2}, {REPORTS})
+
+    def test_a_skip_keeps_later_retries(self):
+        """If this failed, skipping one stuck job would delete the later jobs that wait for a retry."""
+
+        def handle(job):
+            self.note(job)
+            raise Retry(4, count=job.offset in (0, 2))  # these two wait in their partition
+
+        self.cluster.send(MAILS, ["healthy"] * 4)
+        worker = Program(self.cluster, handle)
+        self.wait_for(4)
+        self.cluster.run_for(1.0)
+        worker.deploy()
+        self.cluster.run_for(0.5)
+        self.seen.clear()
+        self.assertEqual((self.reset(1), self.remaining()), (0, [1, 2, 3]))
+
+    def test_deleting_the_group(self):
+        """If this failed, a later group of that name would get old retries, or a protected topic would be deleted."""
+        self.postpone(3, 3)
+        self.do(self.admin.alter_topic_configs(RETRIES, {"nebula.deletion.protection": True}))
+        refusal = self.do(self.admin.delete_group(MAILS).addErrback(lambda failure: failure.value))
+        self.assertEqual((isinstance(refusal, ClientError), self.lag()), (True, 2))
+        self.do(self.admin.alter_topic_configs(RETRIES, {"nebula.deletion.protection": False}))
+        self.do(self.admin.delete_group(MAILS))
+        self.assertEqual([name for name in self.do(self.admin.topics(internal=True)) if RETRIES in name], [])
+        self.assertEqual(self.remaining(), [0, 1])
+
+
+class OwnershipTests(RetryCase):
+    def test_the_retries_of_released_workers(self):
+        """If this failed, the retries that 0.6.0 has stored would match patterns, and survive a reset."""
+        self.as_released_workers()
+        self.postpone(60)
+        self.cluster.run_for(1.0)
+        self.assertEqual((self.owner(), self.lag()), ((MAILS, MAILS), 1))
+
+    def test_a_users_own_topic(self):
+        """If this failed, workers would write to a user's topic or run its records, or the group would delete it."""
+        self.do(self.admin.create_topic(RETRIES, 1))
+        self.do(self.admin.publish(RETRIES, None, "mine", at=timedelta(seconds=1)))
+        self.postpone(60)
+        self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), (("", ""), 0))
+        self.do(self.admin.delete_group(MAILS))
+        self.assertEqual([each.value for each in self.do(self.read(RETRIES))], [b"mine"])
+
+    def test_an_operator_hands_a_topic_over(self):
+        """If this failed, the advice of the worker's warning would not work."""
+        self.do(self.admin.create_topic(RETRIES, 1, configs={GROUP_CONFIG: MAILS}))
+        self.postpone(60)
+        self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), ((MAILS, MAILS), 1))
+
+    def test_a_users_topic_that_released_workers_have_used(self):
+        """If this failed, the topic would be taken over, or the retries in it would never run."""
+        released = self.as_released_workers()
+        self.do(self.admin.create_topic(RETRIES, 1))
+        self.do(self.admin.publish(RETRIES, None, "mine", at=timedelta(seconds=3600)))
+        self.postpone(3)
+        released.restore()
+        Program(self.cluster, self.note)
+        self.wait_for(1, 5.0)
+        self.assertEqual(self.owner(), ("", ""))
+
+    def test_workers_get_the_retries_of_their_own_topics(self):
+        """If this failed, an idle worker would keep taking the retries of a busy one."""
+
+        async def fail_once(job):
+            self.note(job)
+            await busy.pause(0.2)
+            if job.attempt == 1:
+                raise OSError
+
+        Program(self.cluster, self.note, REPORTS, retry_for=60)
+        self.cluster.run_for(1.0)
+        self.cluster.send(MAILS, ["healthy"] * 6)
+        busy = Program(self.cluster, fail_once, retry_for=60, pause=0.1)
+        self.wait_for(12)
+        self.assertEqual([each.partition for each in self.do(self.read(RETRIES))], [1] * 6)
