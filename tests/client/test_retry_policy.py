@@ -75,7 +75,8 @@ class DecisionTests(SynchronousTestCase):
             ({}, 1, io.UnsupportedOperation(), {}, 0.5),
             ({"errors": ()}, 1, GiveUp(), {}, RAISE),
             ({"errors": (KeyError,)}, 5, NoSuchTopic(), {}, 8),
-            ({"errors": (KeyError,)}, 6, NoSuchTopic(), {}, RAISE),
+            ({"errors": (KeyError,)}, 6, NoSuchTopic(), {}, 16),
+            ({"errors": (), "tries": 1}, 99, NoSuchTopic(), {}, 30),
             ({}, 6, ExceptionGroup("", [Retry(2, count=False), ExceptionGroup("", [Retry(4, count=False)])]), {}, 4),
             ({}, 1, ExceptionGroup("", [GiveUp(), OSError()]), {}, 0.5),
         )

@@ -92,14 +92,23 @@ class ThreadTests(WorkerCase):
         self.assertEqual([job.text() for job in self.broker.run_due_jobs(len, "in", group="g-jobs")], ["waiting"] * 5)
 
     def test_hung_threads_are_bounded(self):
-        """If this failed, a provider that hangs would have a worker start threads without end."""
+        """If this failed, a provider that hangs would have a worker start threads without end, stop, keep jobs from
+        other workers, or not continue afterwards."""
         self.patch(pool, "MAX_OVERDUE_THREADS", 5)
-        started, release = [], threading.Event()
+        started, release, others = [], threading.Event(), []
         self.addCleanup(release.set)
-        options = {"time_limit": 0.05, "tries": 99, "pause": 0, "timeout": PATIENCE}
-        with self.assertRaisesRegex(TimeoutError, "5 of its threads"):
-            self.client.run(lambda job: started.append(job) or release.wait(), "in", group="g", **options)
-        self.assertEqual([each.attempt for each in started], [1, 2, 3, 4, 5])
+        with self.assertLogs("nebula.client") as logs:
+            options = {"time_limit": 0.05, "tries": 99, "pause": 0}
+            end = self.start(self.client, lambda job: started.append(job) or release.wait(), **options)
+            eventually("the worker waits", lambda: "has 0 of 1 handlers" in str(logs.output))
+            end_other = self.start(self.broker.client(), others.append)
+            eventually("another worker has the job", lambda: others)
+            end_other()
+            self.assertEqual([each.attempt for each in started], [1, 2, 3, 4, 5])
+            release.set()
+            self.client.publish("in", None, "later")
+            eventually("the worker continues", lambda: started[-1].text() == "later")
+            end()
 
     def test_timeout_while_a_retry_waits(self):
         """If this failed, the manual would be wrong about which workers wait for their retries."""

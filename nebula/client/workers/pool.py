@@ -32,13 +32,13 @@ TIME_LIMIT_CHECK_S = 1.0
 STALLED_S = 2.0
 """Seconds without an acknowledgement of a published record after which the cluster counts as unavailable."""
 MAX_OVERDUE_THREADS, MAX_OVERDUE_PER_HANDLER = 32, 4
-"""A worker stops when so many threads run beyond their time limit, in all and for each of its handlers. Each may hold a
-connection, and only the end of the process ends a thread that hangs."""
+"""While so many threads run beyond their time limit, in all and for each handler, no further one is replaced. Each may
+hold a connection, and only the end of the process ends a thread that hangs."""
 MAX_FINISHED_LATE = 1000
 """The records that a worker remembers as finished by a thread after its time limit."""
 TOO_MANY_OVERDUE = (
-    "the worker has stopped, because {count} of its threads are still running after time_limit={seconds:g}. A thread "
-    "cannot be cancelled: restart the process, and give the handler's calls timeouts of their own"
+    "{count} threads are still running after time_limit={seconds:g}, so the worker has {left} of {concurrency} "
+    "handlers until some end. If they hang, restart the process, and give the handler's calls timeouts of their own"
 )
 
 
@@ -61,6 +61,8 @@ class OverdueJob(NamedTuple):
     job: FetchedJob[Any]
     error: Exception
     hook_context: Context | None
+    is_replaced: bool
+    """Whether the thread or task that settles the job then takes further ones."""
 
 
 class PoolOptions(NamedTuple):
@@ -164,7 +166,10 @@ class HandlerPool:
                 return
             try:
                 if overdue is not None:
-                    await self._fail(*overdue)
+                    await self._fail(job, overdue.error, overdue.hook_context)
+                    if not overdue.is_replaced:
+                        self._cancels.pop(slot, None)
+                        return
                     overdue = None
                 elif source.start(job, self._host.now()):
                     await (attempt(slot, job) if keeps_context else in_new_context(attempt(slot, job)))
@@ -287,12 +292,17 @@ class HandlerPool:
         """Replace each thread or task whose handler has run for too long."""
         host, limit = self._host, max(MAX_OVERDUE_THREADS, MAX_OVERDUE_PER_HANDLER * concurrency)
         overdue: list[HandlerSlot] = []
+        handlers = concurrency
 
         async def is_stalled(_deadline: float) -> bool:
             return host.core.producer.is_stalled(min(seconds / 2, STALLED_S))
 
         while not self._source.is_over:
             await host.sleep(min(seconds / 10, TIME_LIMIT_CHECK_S))
+            overdue = [each for each in overdue if not each.has_ended]
+            while handlers < concurrency and len(overdue) < limit:
+                self._source.set_concurrency(handlers := handlers + 1)
+                self._add_handler()
             if not (late := {key: each for key, each in self._timed.copy().items() if host.now() >= each.deadline}):
                 continue
             text = f"the handler has exceeded time_limit={seconds:g}"
@@ -305,10 +315,12 @@ class HandlerPool:
                 error.__traceback__ = traceback_of(attempt.call, attempt.thread)
                 if self._timed.get((slot, job)) is attempt and self._timed.pop((slot, job), None) is not None:
                     self._cancels.pop(slot, lambda: None)()
-                    overdue = [each for each in (*overdue, slot) if host.blocks and not each.has_ended]
+                    overdue += [slot] if host.blocks else []
                     if len(overdue) >= limit:
-                        self._source.stop(TimeoutError(TOO_MANY_OVERDUE.format(count=len(overdue), seconds=seconds)))
-                    self._add_handler(OverdueJob(job, error, slot.hook_context))
+                        self._source.set_concurrency(handlers := handlers - 1)
+                        counts = {"count": len(overdue), "left": handlers, "concurrency": concurrency}
+                        host.log_failure(TOO_MANY_OVERDUE.format(seconds=seconds, **counts), error)
+                    self._add_handler(OverdueJob(job, error, slot.hook_context, len(overdue) < limit))
 
     async def _call_with_limit(self, slot: HandlerSlot, job: FetchedJob[Any], seconds: float) -> None:
         """:raises HandlerReplaced: the time limit has expired."""

@@ -126,9 +126,12 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
             RetryReason.POSTPONED, error.delay, history, elapsed, error_text(error), isinstance(error, PauseQueue)
         )
     history = history._replace(attempts=history.attempts + 1, failing_since=failed.now if since is None else since)
+    if not is_handled:  # the program allows no dead letter for this error, which may pass
+        pause = _pause(rules, history.attempts, failed.random)
+        return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
     time_left = math.inf if rules.retry_for is None else rules.retry_for - elapsed
     if time_left <= 0 or history.attempts >= _max_attempts(rules, failed) or _is_final(rules, error, failed):
-        return NoRetry.DEAD_LETTER if is_handled else NoRetry.RAISE
+        return NoRetry.DEAD_LETTER
     pause = error.delay if isinstance(error, Retry) else min(time_left, _pause(rules, history.attempts, failed.random))
     return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
 

@@ -67,6 +67,9 @@ class JobSource(Protocol):
     def flush(self) -> None:
         """Pass the outcomes on at once. Otherwise they wait for a moment, or until a handler is idle."""
 
+    def set_concurrency(self, handlers: int) -> None:
+        """Report how many handlers take jobs at present, so that a queue leaves the others' jobs to other workers."""
+
     def stop(self, error: BaseException | None = None) -> None:
         """Hand out no more jobs, wait for the taken ones until the stop timeout, and leave the group."""
 
@@ -155,6 +158,10 @@ class BufferedSource(Generic[PartitionT]):
     def flush(self) -> None:
         self._in_core(self.pump_soon)
 
+    def set_concurrency(self, handlers: int) -> None:
+        self.options = self.options._replace(concurrency=handlers)
+        self._in_core(self.pump_soon)
+
     def stop(self, error: BaseException | None = None) -> None:
         self.is_stopping = self.backlog.is_closed = True
         if not self.is_over:
@@ -232,7 +239,7 @@ class BufferedSource(Generic[PartitionT]):
         """Stop if no record has come for the idle timeout.
         Joining the group and the first fetch do not count, and an outage is raised."""
         outage, timeout = self.consumer.outage.error, self.options.idle_timeout
-        if busy or (outage is None and (self.is_starting or not self.consumer.stable)):
+        if busy or not self.options.concurrency or (outage is None and (self.is_starting or not self.consumer.stable)):
             self._busy_at = self._loop.now
         elif timeout is not None and self._loop.now - self._busy_at >= timeout:
             self.stop_by(math.inf, outage)
