@@ -166,6 +166,8 @@ MOVES_WITHOUT_OFFSETS: Level = NINTH
 """Term markers carry the membership changes of all topics but the internal ones."""
 OWNED_RETRIES: Level = NINTH
 """The configs of a retry topic name its group, whose coordinator creates, resets and deletes it."""
+RULE_LISTS: Level = NINTH
+"""The peer call that lists only recurring schedules. Two nodes that support it use it at once."""
 QUEUE_LIMITS: Level = NINTH
 """The group configs that pause and limit a queue, and the peer calls that divide a limit among the nodes."""
 

@@ -26,7 +26,7 @@ from uuid import UUID, uuid4
 from fastapi import FastAPI, HTTPException, Request
 from pydantic import BaseModel, Field
 
-from nebula.client import Message, Retry
+from nebula.client import Message, PauseQueue
 from nebula.client.aio import Client
 from nebula.errors import ClientError, TopicExists
 
@@ -127,7 +127,7 @@ class Shop:
         try:
             await self._config.send_mail(mail)
         except RateLimited as limit:
-            raise Retry(limit.seconds, count=False) from limit  # nothing is wrong with this mail
+            raise PauseQueue(limit.seconds) from limit  # the provider would refuse the other mails too
         database.get().execute("INSERT OR IGNORE INTO sent_mails VALUES (?)", (mail.id,))
 
     def start_workers(self) -> list[asyncio.Task[None]]:

@@ -46,7 +46,10 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "group": ("nebula group list", "nebula group lag billing"),
     "group list": ("nebula group list",),
     "group describe": ("nebula group describe billing", "nebula group describe billing --configs"),
+    "group pause": ("nebula group pause workers", "nebula group pause workers --for 10m"),
+    "group resume": ("nebula group resume workers",),
     "group alter": (
+        "nebula group alter workers -c nebula.max.jobs.per.second=100",
         "nebula group alter workers -c share.delivery.count.limit=10",
         "nebula group alter --defaults -c share.record.lock.duration.ms=60s",
     ),

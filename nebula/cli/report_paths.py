@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
     from nebula.broker.load.types import LoadReport
     from nebula.broker.mirrors.types import MirrorsReport, VerificationReport
+    from nebula.broker.monitoring.restricted_queues import RestrictedQueuesReport
     from nebula.broker.monitoring.types import ReadinessReport
     from nebula.broker.tiers.service import KeptRecordsReport, TierCheckReport, TopicTierReport
 
@@ -47,6 +48,7 @@ TOPIC: ReportPath[TopicResponse] = ReportPath("topics/")
 GROUPS: ReportPath[GroupsResponse] = ReportPath("groups")
 GROUP: ReportPath[GroupResponse] = ReportPath("groups/")
 FAILURES: ReportPath[FailuresResponse] = ReportPath("failures")
+RESTRICTED_QUEUES: ReportPath[RestrictedQueuesReport] = ReportPath("restricted-queues")
 READY: ReportPath[ReadinessReport] = ReportPath("ready")
 LOAD: ReportPath[LoadReport] = ReportPath("load")
 LEVELS: ReportPath[LevelsReport] = ReportPath("levels")

@@ -83,14 +83,17 @@ class Administration:
 
     @call
     async def schedules(
-        self, topic: str | None = None, *, limit: int = 100, timeout: float | None = None
+        self, topic: str | None = None, *, limit: int = 100, recurring: bool = False, timeout: float | None = None
     ) -> list[TopicSchedules]:
         """How many scheduled records are pending and late: one row for `topic`,
         or one for each topic that has had schedules.
 
         :param limit: with a `topic`, how many of its next schedules to list; at most 1,000.
+        :param recurring: list only the schedules that recur. The counts still include all.
         """
-        return await self._ask(lambda deadline: list_schedules(self._core.admin, topic, limit, deadline), timeout)
+        return await self._ask(
+            lambda deadline: list_schedules(self._core.admin, topic, limit, deadline, recurring), timeout
+        )
 
     @call
     async def resend_dead_letters(

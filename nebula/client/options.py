@@ -172,5 +172,6 @@ class JobArguments(TypedDict, total=False):
     dead_letter_topic: str | None
     prefetch: AtLeastZero
     topic_order: TopicOrder
+    skip_superseded: bool
     offset: Where
     stop_timeout: NonNegativeSpan

@@ -20,6 +20,7 @@ from nebula.errors import InvalidGroup
 from nebula.records.retries import retry_topic
 from nebula.testing.consumed import MIN_POLL_S, NotConsumed, has_unconsumed
 from nebula.testing.faults.named import is_number
+from nebula.wire.queue_restrictions import QueueRestrictions
 
 MAX_HELD = 100_000
 """The jobs that the pool may acquire. It holds the retries that became due too late, and they must not block others."""
@@ -42,6 +43,7 @@ class InlinePool(HandlerPool):
 
     async def run(self, topics: Sequence[str], given: Consume, options: SourceOptions) -> None:
         self._topics, self._group = frozenset(topics), given.group or ""
+        self._clock_ahead_ms = options.clock_ahead_ms
         self._retry_topic = retry_topic(self._group)
         exists = self._retry_topic in self._observer.topics()
         self._due_retries = self._observer.offsets(self._retry_topic) if exists else {}
@@ -49,8 +51,12 @@ class InlinePool(HandlerPool):
             await super().run(topics, given, options._replace(concurrency=MAX_HELD, prefetch=0))
 
     def _has_due_jobs(self) -> bool:
-        """Whether the group has yet to acknowledge a job of its topics, or a retry that was due at the start."""
+        """Whether the group has yet to acknowledge a job of its topics, or a retry that was due at the start.
+        A paused queue has no due jobs."""
         client = self._observer
+        configs = {name: each.value or "" for name, each in client.group_configs(self._group).items()}
+        if QueueRestrictions.of(configs, self._environment.wall_ms() + self._clock_ahead_ms()).paused:
+            return False
         ranges = {topic: client.offsets(topic) for topic in self._topics.intersection(client.topics())}
         rows: dict[tuple[str, int], Lag] = {}
         with suppress(InvalidGroup):  # no worker has joined it yet

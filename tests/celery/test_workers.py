@@ -210,6 +210,38 @@ class WorkerTests(CeleryCase):
         runs = [(run["worker"], run["redelivered"]) for run in self.runs.read()]
         self.assertEqual(runs, [("first@test", False), ("second@test", True)])
 
+    def test_pause_and_limits(self) -> None:
+        """If this failed, prefetched tasks would start in a pause or be lost, or Celery would exceed a limit."""
+        deployment = self.deploy()
+        deployment.start_worker("paused", "-c", "2")
+        for _ in range(6):
+            deployment.task("hold", self.runs.path).delay()
+        self.runs.wait(2)
+        time.sleep(1.0)  # the others are prefetched
+        self.client.pause_group(self.topic)
+        time.sleep(1.0)
+        self.runs.release()
+        time.sleep(2.0)
+        self.assertEqual(len(self.runs.read()), 2)
+
+        self.client.alter_group_configs(self.topic, {"nebula.max.jobs.per.second": 1})
+        self.client.resume_group(self.topic)
+        self.wait_until_acknowledged()
+        later = self.runs.read()[2:]
+        self.assertEqual([run["redelivered"] for run in later], [False] * 4)
+        self.assertGreater(later[-1]["at"] - later[0]["at"], 2.5)
+
+        held = RunLog(self.mktemp())
+        self.addCleanup(held.release)
+        self.client.alter_group_configs(self.topic, {"nebula.max.jobs.per.second": None, "nebula.max.running.jobs": 1})
+        for _ in range(2):
+            deployment.task("hold", held.path).delay()
+        held.wait(1)
+        time.sleep(1.5)
+        self.assertEqual(len(held.read()), 1)
+        held.release()
+        held.wait(2)
+
     def test_rolling_deployment(self) -> None:
         """If this failed, a worker would exceed its prefetch limit, or its replacement would repeat or lose tasks."""
         deployment = self.deploy(worker_prefetch_multiplier=2)

@@ -32,6 +32,7 @@ COLOR = re.compile("\x1b\\[[0-9;]*m")
 NAMES_IN_CASES = re.compile(r"billing|alice|nobody|nothing|old|[gqux]\{n\}")
 """The words of `CASES` that name a group, user, member, transaction, mirror or schedule."""
 FURTHER_LINES = (
+    "group pause QUEUE",
     "group describe QUEUE",
     "group lag QUEUE",
     "group alter QUEUE",
@@ -43,6 +44,7 @@ FURTHER_LINES = (
     "explain QUEUE",
     "explain orders-0",
     "doctor -v",
+    "group resume QUEUE",
     "txn abort NAME",
     "topic consume orders -e -J",
     "topic consume orders -e -f '%h %s'",

@@ -44,6 +44,7 @@ class Case(NamedTuple):
 
 TOPIC, GONE = ("topic create t{n} -p 1",), ("topic delete t{n} --yes",)
 GROUP = ("group reset g{n} -t orders --to 1 --yes",)
+QUEUE = ("group reset q{n} -t orders --to 1 --queue --yes",)
 USER = ("user add u{n} --generate",)
 CASES = [
     Case("topic create t{n} -p 1", "CreateTopics", after=GONE),
@@ -60,6 +61,8 @@ CASES = [
     Case("group list"),
     Case("group describe billing"),
     Case("group alter g{n} -c share.delivery.count.limit=9", "IncrementalAlterConfigs"),
+    Case("group pause q{n}", "IncrementalAlterConfigs", QUEUE),
+    Case("group resume q{n}", "IncrementalAlterConfigs", (*QUEUE, "group pause q{n}")),
     Case("group lag billing"),
     Case("group reset g{n} -t orders --to 1 --yes", "OffsetCommit"),
     Case("group reset q{n} -t orders --to 1 --queue --yes", "AlterShareGroupOffsets"),

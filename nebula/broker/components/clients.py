@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 
 from twisted.internet.defer import Deferred
 
@@ -13,12 +14,15 @@ from nebula.broker.disk.system import StoppableJobRunner
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.host import ServiceHost
+from nebula.broker.monitoring.restricted_queues import RestrictedQueuesReport, restricted_queues
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.services.operations import AdminOperation, AdminReport, ReportAcl, ReportRequest
 from nebula.broker.services.service import NodeService
 from nebula.broker.trust.node_trust import NodeTrust
+from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import Rebalance
 from nebula.model import StartRefused
 
@@ -100,6 +104,14 @@ class ClientService(NodeService):
         for thread in self._threads:
             thread.stop()
         return self._listeners.close_clients()
+
+    def operations(self) -> Iterator[AdminOperation]:
+        yield AdminReport("restricted-queues", ReportAcl.BY_CONTENT, self._report_restricted_queues)
+
+    def _report_restricted_queues(self, request: ReportRequest) -> RestrictedQueuesReport:
+        broker = self.broker
+        may_describe = partial(broker.authorizer.may, request.reader, Operation.DESCRIBE, Resource.GROUP)
+        return restricted_queues(broker.cluster.state.group_configs, broker.wall_ms(), may_describe)
 
     def samples(self) -> Iterator[Sample]:
         yield from self.broker.groups.samples()

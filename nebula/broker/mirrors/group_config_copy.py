@@ -88,6 +88,8 @@ class GroupConfigCopy:
         for key, config in described.items():
             try:
                 if not config.default and config.value is not None:
+                    if key in GROUPS and not self._cluster.finalized(GROUPS[key].since):
+                        raise BadConfig(f"it needs cluster level {GROUPS[key].since}. Run `nebula upgrade`")
                     wanted = apply_edits(wanted, [(key, "set", config.value)], GROUPS)
             except BadConfig as bad:
                 found.notes.append(f"{key}={config.value} of group {name} is not copied: {str(bad).rstrip('.')}")

@@ -5,6 +5,7 @@ One node:
 - `observer`: collects the samples of all packages, and emits events. `event_log`: keeps the recent ones.
 - `health`: liveness and readiness.
 - `health_checks`: problems that need an operator. `clocks`: the date according to a majority of the nodes.
+- `restricted_queues`: the queues that are paused or limited.
 - `metrics`: names, labels and help texts of the metrics.
 - `types`: the types that the HTTP server and the CLI share with this package.
 

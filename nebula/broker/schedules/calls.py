@@ -10,7 +10,7 @@ from nebula.broker.kafka.calls import APPEND_ERRORS
 from nebula.broker.schedules.types import RecentDeliveries, RetryAction, RetryCount, ScheduleStatus, SteeringStep
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.transactions import TransactionRefused
-from nebula.levels import JOB_STEERING, SCHEDULES
+from nebula.levels import JOB_STEERING, RULE_LISTS, SCHEDULES
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection
 
@@ -40,6 +40,11 @@ def append_scheduled(topic_id: str, partition: int, name: str, batch: str, /) ->
 @peer_call("schedule_status", READ_ONLY, NotLeading, since=SCHEDULES, timeout_s=CALL_S)
 def get_schedule_status(topic: str, count: int, /) -> ScheduleStatus:
     """The status of a schedule topic that the receiver leads, with its next `count` schedules."""
+
+
+@peer_call("schedule_rules", READ_ONLY, NotLeading, since=RULE_LISTS, timeout_s=CALL_S)
+def get_schedule_rules(topic: str, count: int, /) -> ScheduleStatus:
+    """The status of a schedule topic that the receiver leads, with its next `count` recurring schedules."""
 
 
 @peer_call("schedule_deliveries", READ_ONLY, NotLeading, since=SCHEDULES, timeout_s=CALL_S)

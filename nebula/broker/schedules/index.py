@@ -340,6 +340,13 @@ class ScheduleIndex:
     def has_refused(self) -> bool:
         return bool(self._refused or self._retrying)
 
+    def recurring_entries(self) -> Iterator[list[Entry]]:
+        """The entries of the recurring schedules, a slice at each step."""
+        digests = list(self._recurring)
+        for at in range(0, len(digests), SLICE):
+            entries = (self._tables[digest % TABLES].get(digest) for digest in digests[at : at + SLICE])
+            yield [entry for entry in entries if entry is not None]
+
     def first(self, count: int, until_ms: int | None = None) -> Iterator[Entry]:
         """The `count` pending schedules that are due first, without those that are taken.
         Call `drop_stale` to keep this cheap."""

@@ -426,13 +426,13 @@ class Scheduler:
             await pause(self._clock, INTERVAL_S)
         return True
 
-    async def current_status(self, count: int) -> ScheduleStatus:
-        """The status with the next `count` schedules.
+    async def current_status(self, count: int, recurring: bool = False) -> ScheduleStatus:
+        """The status with the next `count` schedules, or with as many recurring ones.
         It waits briefly for the loop to read what is already committed."""
         await self.wait_for_index(self.replica.high_watermark, STATUS_WAIT_S)
         status = self.status()
         try:
-            status["next"] = await self._listed(count)
+            status["next"] = await self._listed(count, recurring)
         except (CorruptLog, OSError) as error:
             return unknown_status(self.target, "unavailable", f"{self.name} cannot be read: {error}")
         return status
@@ -444,15 +444,25 @@ class Scheduler:
         rows = list(self._recent)[len(self._recent) - count :] if count <= len(self._recent) else None
         return {"term": self.replica.term, "serial": self._serial, "settled": is_settled, "rows": rows}
 
-    async def _listed(self, count: int) -> list[ListedSchedule]:
+    async def _first_recurring(self, count: int) -> list[Entry]:
+        entries: list[Entry] = []
+        for more in self.index.recurring_entries():
+            entries = sorted(entries + more)[:count]
+            await pause(self._clock)
+        return entries
+
+    async def _listed(self, count: int, recurring: bool) -> list[ListedSchedule]:
         """The `count` schedules that are due first."""
-        entries = self.first_entries(count) if self.loaded else []
+        if not self.loaded:
+            return []
+        entries = await self._first_recurring(count) if recurring else self.first_entries(count)
         reader, rows = ScheduleReader(self.replica, ScheduleIndex(0), self._turns), list[ListedSchedule]()
         while entries:
             found = await reader.records(entries, MAX_BYTES, 0)
             entries = entries[len(found) :]
             rows += [_listed_schedule(entry, record) for entry, record in found.items() if record is not None]
-        return rows
+        # A schedule that does not recur may just have replaced a rule.
+        return [row for row in rows if row["cron"] or row["every_ms"] or not recurring]
 
 
 def _listed_schedule(entry: Entry, record: Record) -> ListedSchedule:

@@ -16,7 +16,13 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replicas import Replicas
-from nebula.broker.schedules.calls import count_retry_errors, get_recent_deliveries, get_schedule_status, steer_retries
+from nebula.broker.schedules.calls import (
+    count_retry_errors,
+    get_recent_deliveries,
+    get_schedule_rules,
+    get_schedule_status,
+    steer_retries,
+)
 from nebula.broker.schedules.scheduler import Scheduler, unknown_status
 from nebula.broker.schedules.steering import RetrySteering
 from nebula.broker.schedules.transactions import TransactionCalls
@@ -57,6 +63,7 @@ class Schedules(NodeService, ClusterListener):
     def serve_peers(self) -> None:
         self._delivery.serve_peers(self._calls)
         get_schedule_status.serve(self._calls, self._status_here)
+        get_schedule_rules.serve(self._calls, partial(self._status_here, recurring=True))
         get_recent_deliveries.serve(self._calls, lambda name, after: self._leading(name).deliveries(after))
         count_retry_errors.serve(self._calls, lambda name: self.steering(name).counts())
         steer_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
@@ -96,9 +103,9 @@ class Schedules(NodeService, ClusterListener):
         """The waiting retries in a schedule topic. :raises NotLeading: this node does not lead it."""
         return self._steering.setdefault(name, RetrySteering(self._leading(name), self._clock, self._turns))
 
-    async def _status_here(self, name: str, count: int) -> ScheduleStatus:
+    async def _status_here(self, name: str, count: int, recurring: bool = False) -> ScheduleStatus:
         scheduler = self._leading(name)
-        return await scheduler.current_status(min(count, MAX_LISTED))
+        return await scheduler.current_status(min(count, MAX_LISTED), recurring)
 
     async def _ask_leader(self, target: str, call: PeerCall[[str, int], R], number: int) -> R:
         name = schedule_topic(target)
@@ -107,9 +114,9 @@ class Schedules(NodeService, ClusterListener):
             raise UnknownTopic(f"there is no topic {name!r}")
         return await self._cluster.ask_leader(topic.partitions[0].group, call, name, number)
 
-    async def _status(self, target: str, count: int) -> ScheduleStatus:
+    async def _status(self, target: str, count: int, recurring: bool = False) -> ScheduleStatus:
         try:
-            status = await self._ask_leader(target, get_schedule_status, count)
+            status = await self._ask_leader(target, get_schedule_rules if recurring else get_schedule_status, count)
         except NebulaError as error:
             return unknown_status(target, "unavailable", str(error))
         for row in status["next"]:
@@ -129,9 +136,10 @@ class Schedules(NodeService, ClusterListener):
             )
         return found
 
-    async def status(self, target: str, count: int, reader: Caller) -> ScheduleStatus:
+    async def status(self, target: str, count: int, reader: Caller, recurring: bool = False) -> ScheduleStatus:
         """The status of one topic, with its next `count` schedules if the reader may read it.
 
+        :param recurring: list only the schedules that recur.
         :raises CallRefused: the reader may not describe the topic.
         :raises UnknownTopic: neither it nor its schedule topic exists.
         """
@@ -140,7 +148,7 @@ class Schedules(NodeService, ClusterListener):
         await self._cluster.wait_for_seen_topics()
         if self._cluster.state.topics.schedules_of(target) is not None:
             return await self._status(
-                target, count if authorizer.may(reader, Operation.READ, Resource.TOPIC, target) else 0
+                target, count if authorizer.may(reader, Operation.READ, Resource.TOPIC, target) else 0, recurring
             )
         if self._cluster.topic(target) is None:
             raise UnknownTopic(f"there is no topic {target!r}")
@@ -149,6 +157,7 @@ class Schedules(NodeService, ClusterListener):
     def operations(self) -> Iterator[AdminOperation]:
         yield AdminReport("scheduled/all", ReportAcl.BY_CONTENT, self._report_all)
         yield AdminReport("scheduled/next/", ReportAcl.DESCRIBE_TOPIC, self._report_next)
+        yield AdminReport("scheduled/rules/", ReportAcl.DESCRIBE_TOPIC, partial(self._report_next, recurring=True))
         yield AdminReport("scheduled/deliveries/", ReportAcl.DESCRIBE_TOPIC, self._report_deliveries)
         yield AdminReport("scheduled/offsets/", ReportAcl.DESCRIBE_TOPIC, self._report_offsets)
 
@@ -156,9 +165,9 @@ class Schedules(NodeService, ClusterListener):
         await self._cluster.wait_for_seen_topics()
         return await self.statuses(request.reader)
 
-    async def _report_next(self, request: ReportRequest) -> list[ScheduleStatus]:
+    async def _report_next(self, request: ReportRequest, recurring: bool = False) -> list[ScheduleStatus]:
         """The argument is TOPIC/COUNT."""
-        return [await self.status(*_topic_and_number(request.argument), request.reader)]
+        return [await self.status(*_topic_and_number(request.argument), request.reader, recurring)]
 
     async def _report_offsets(self, request: ReportRequest) -> list[int | None]:
         """The offset of each ID's pending schedule, from the leader of the schedule topic.

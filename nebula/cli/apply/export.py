@@ -16,6 +16,7 @@ from nebula.client import Acl
 from nebula.cluster.access.acls import ANYWHERE
 from nebula.cluster.config_units import SIZES, TIMES
 from nebula.cluster.configs import SET_BY_NEBULA
+from nebula.wire.queue_restrictions import PAUSE_CONFIGS
 
 UNITS = {
     ".ms": {unit: TIMES[unit] for unit in "dhms"},
@@ -37,7 +38,8 @@ def _tables(state: CurrentState) -> Iterator[list[str]]:
         own = {key: value for key, value in topic.configs.items() if key not in SET_BY_NEBULA}
         yield [f"[topics.{toml_key(name)}]", *counts, *(f"configs.{line}" for line in _settings(own))]
     for name, configs in sorted(state.groups.items()):
-        lines = [f"[groups.{toml_key(name)}]", *(f"configs.{line}" for line in _settings(configs))]
+        own = {key: value for key, value in configs.items() if key not in PAUSE_CONFIGS}
+        lines = [f"[groups.{toml_key(name)}]", *(f"configs.{line}" for line in _settings(own))]
         yield _if_valid(lines, "A file cannot have this group:")
     for name in sorted(state.users):
         yield _if_valid([f"[users.{toml_key(name)}]"], "A file cannot have this user:")

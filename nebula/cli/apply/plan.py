@@ -26,6 +26,7 @@ from nebula.records.letters import LETTER_TOPIC_CONFIGS, is_letter_topic, topic_
 from nebula.records.retries import GROUP_CONFIG
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import target_of
+from nebula.wire.queue_restrictions import PAUSE_CONFIGS
 
 V = TypeVar("V")
 
@@ -199,7 +200,8 @@ class Planner:
     def groups(self) -> Iterator[ClusterChange]:
         for name, wanted in self._file.groups.items():
             now, path = self._state.groups.get(name, {}), ("groups", name)
-            if edits := self._edits(now, _group_configs_of_workers(name, now) | wanted):
+            pause = {key: now[key] for key in PAUSE_CONFIGS if key in now}  # a deployment must not end it unasked
+            if edits := self._edits(now, pause | _group_configs_of_workers(name, now) | wanted):
                 try:
                     if self._default_edits:  # otherwise the cluster validates them
                         validate_group(edited(now, edits), edits, self._defaults, {})

@@ -24,6 +24,7 @@ from nebula.cli.cluster import (
 )
 from nebula.cli.commands.transactions import age, typed_name
 from nebula.cli.doctor.failures import describe_failures
+from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, describe_remedies, rebalances
 from nebula.cli.health import group_lag, is_healthy, node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, printable
@@ -293,6 +294,8 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
     if not problems and info.members and causes:
         states["Stable"] = "Its members have their assignments."
         problems = [f"It is held up: {each}." for each in causes]
+    if info.protocol == "share" and (restrictions := describe_restrictions(client, name)):
+        states["Stable"], problems = "Its members have their assignments.", [*restrictions, *problems]
     yield f"Group {name} is {info.state}. {states.get(info.state, '')}".rstrip()
     yield from problems
     if info.members and info.state == "Stable":

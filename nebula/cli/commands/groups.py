@@ -1,4 +1,4 @@
-"""`nebula group list|describe|alter|lag|reset|delete|remove-member`."""
+"""`nebula group list|describe|alter|pause|resume|lag|reset|delete|remove-member`."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import click
 from nebula.cli import names, report_paths
 from nebula.cli.cluster import BrokerList, brokers_option, connect, list_groups
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.group_life import describe_problems, rebalances
 from nebula.cli.health import group_lag, total_lag
 from nebula.cli.output import format_count, output_option, printable, show
@@ -32,6 +33,8 @@ COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
     "describe": (AT + "describe", "Show a group's members, their assignments and its lag."),
     "alter": (AT + "alter", "Change a group's configs."),
+    "pause": (AT + "pause", "Let a queue start no more jobs."),
+    "resume": (AT + "resume", "End a queue's pause."),
     "lag": (AT + "lag", "Show a group's consumer lag."),
     "reset": (AT + "reset", "Reset a group's committed offsets."),
     "delete": (AT + "delete", "Delete a group and its offsets."),
@@ -83,6 +86,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
             show([{"config": each.name, "value": each.value, "set_here": not each.default} for each in configs], output)
             return
         info, portrait = client.describe_group(name), client.group_portrait(name)
+        restrictions = describe_restrictions(client, name) if info.protocol == "share" else []
         lags, in_terminal = list[dict[str, Any]](), output == "table" and sys.stdout.isatty()
         if in_terminal:  # programs expect one table
             with leaving_out("the offsets and the lag"):
@@ -107,6 +111,8 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         f"{format_count(len(rows), 'member')}",
         err=True,
     )
+    for line in restrictions:
+        click.echo(printable(line), err=True)
     show(rows, output, "no members")
     if lags:
         _show_lag(lags, has_members=bool(rows))
@@ -151,6 +157,40 @@ def alter(
         _check_unset(client, name, unset)
         client.alter_group_configs(name, changes)
     click.echo("changed the defaults of share groups" if defaults else f"changed {printable(name)}", err=True)
+
+
+@click.command()
+@click.argument("name", shell_complete=names.groups)
+@click.option("--for", "duration", metavar="DURATION", help="Resume after this time, such as 90s, 10m or 2h.")
+@brokers_option
+def pause(name: str, duration: str | None, brokers: BrokerList) -> None:
+    """Let the queue (share group) NAME start no more jobs, until it is resumed. This replaces an earlier pause.
+
+    Running jobs finish, and publishing continues. Waiting uses no attempt and none of a job's retry time.
+    """
+    from nebula.client.core.producing.schedules import interval_of_text
+    from nebula.errors import InvalidArgument
+
+    try:
+        length = None if duration is None else interval_of_text(duration)
+    except InvalidArgument:
+        length = None
+    if duration is not None and not length:
+        raise click.UsageError(f"--for takes a duration such as 90s, 10m, 2h or 1d, not {duration!r}")
+    with connect(brokers) as client:
+        client.pause_group(name, length)
+    until = f"for {duration}" if duration else f"until `nebula group resume {shlex.quote(name)}`"
+    click.echo(printable(f"paused {name} {until}; running jobs finish"), err=True)
+
+
+@click.command()
+@click.argument("name", shell_complete=names.groups)
+@brokers_option
+def resume(name: str, brokers: BrokerList) -> None:
+    """End the pause of the queue NAME, whether a command or a handler has begun it. Its limits stay."""
+    with connect(brokers) as client:
+        client.resume_group(name)
+    click.echo(f"resumed {printable(name)}", err=True)
 
 
 def _check_unset(client: NebulaClient, name: str | None, unset: tuple[str, ...]) -> None:

@@ -122,15 +122,16 @@ def status(topic: str | None, brokers: BrokerList, output: str) -> int:
 @click.command("list")
 @click.argument("topic")
 @click.option("--limit", type=click.IntRange(1, 1000), default=100, metavar="N", help="List at most N schedules (100).")
+@click.option("--recurring", is_flag=True, help="List only the schedules that recur.")
 @brokers_option
 @output_option
-def list_(topic: str, limit: int, brokers: BrokerList, output: str) -> int:
+def list_(topic: str, limit: int, recurring: bool, brokers: BrokerList, output: str) -> int:
     """List the pending schedules of TOPIC that are due first, with the rules of those that recur.
 
     This needs the permission to read TOPIC.
     """
     with connect(brokers) as client:
-        (found,) = client.schedules(topic, limit=limit)
+        (found,) = client.schedules(topic, limit=limit, recurring=recurring)
         note_priority_topics(client, topic)
     if found.pending is None:
         click.echo(f"the schedules of {topic} are {found.state}: {found.error or 'try again shortly'}", err=True)
@@ -139,8 +140,9 @@ def list_(topic: str, limit: int, brokers: BrokerList, output: str) -> int:
     if output == "json" or any(each.cron or each.every for each in found.next):
         for row, each in zip(rows, found.next, strict=True):
             row |= {"cron": each.cron, "zone": each.zone, "every_s": each.every and each.every.total_seconds()}
-    show(rows, output, "no schedule can be listed" if found.pending else "no schedule is pending")
-    if found.pending > len(rows):
+    kind = "recurring schedule" if recurring else "schedule"
+    show(rows, output, f"no {kind} can be listed" if found.pending else "no schedule is pending")
+    if found.pending > len(rows) and (len(rows) == limit or not recurring):
         click.echo(f"{len(rows):,} of {format_count(found.pending, 'pending schedule')} listed", err=True)
     return 0
 

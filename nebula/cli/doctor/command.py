@@ -31,6 +31,7 @@ from nebula.cli.doctor.failures import FAILURE_CHECKS, failure_findings
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.kafka import examine
 from nebula.cli.doctor.load import LOAD_CHECKS, check_load
+from nebula.cli.doctor.restricted_queues import PAUSE_CHECK, restriction_findings
 from nebula.cli.doctor.retention_holds import largest_holds
 from nebula.cli.doctor.security import how_secured
 from nebula.cli.output import format_count, output_option, printable, show, slowly
@@ -309,7 +310,7 @@ def summary(findings: list[Finding]) -> Iterator[str]:
     for finding in others:
         if finding.check == "upgrade" and finding.text in first.text:
             continue
-        if finding.check in (*ProblemKind, *FAILURE_CHECKS, *LOAD_CHECKS):
+        if finding.check in (*ProblemKind, *FAILURE_CHECKS, *LOAD_CHECKS, PAUSE_CHECK):
             if finding.status != "ok" and finding.text not in first.text:
                 named[finding.check] += 1
                 if named[finding.check] <= GROUPS:
@@ -353,6 +354,7 @@ def _findings(
     is_filling = any(each["kind"] == ProblemKind.DISK for each in report.get("troubles", ()))
     if is_filling or any(node.get("disk_full") for node in report["nodes"]):
         yield from largest_holds(client)
+    yield from restriction_findings(client, reporter_id(report) or None)
     yield from failure_findings(client, reporter_id(report) or None)
     yield from _placement(client, report["nodes"])
     yield from _backups(client, reporter_id(report) or None)

@@ -6,5 +6,6 @@ Like `nebula.client.base`, this is written once for all three clients. A job pas
 - `pool`: takes jobs from a source, and ends each attempt with an outcome.
 - `handler`: one call of the program's handler.
 - `direct`: lets a lone handler fetch its next job itself.
+- `superseded`: the occurrences of recurring schedules that a worker skips.
 - `letters`: publishes dead letters.
 """

@@ -161,8 +161,8 @@ class WorkerMethods(LetterMethods):
         :param on_dead_letter: takes a record that has become a dead letter, and its last error.
         :param stop: a `threading.Event`, `asyncio.Event` or Deferred that stops the worker when it is set or fires.
         :param timeout: stop after this many seconds without a job; None: never.
-        :param more: as for `run`: tries, give_up_on, pause, max_pause, dead_letter_topic, prefetch, topic_order, offset
-            and stop_timeout.
+        :param more: as for `run`: tries, give_up_on, pause, max_pause, dead_letter_topic, prefetch, topic_order,
+            offset, skip_superseded and stop_timeout.
         """
         _check_names(more, WorkerMethods.run_jobs, JobArguments.__annotations__, OF_RUN)
         await _checked_run(
@@ -211,6 +211,7 @@ class WorkerMethods(LetterMethods):
         around_attempt: AttemptHook | None = None,
         on_dead_letter: DeadLetterHook | None = None,
         context: HandlerContext = "attempt",
+        skip_superseded: bool = False,
         **more: Unpack[ConsumeArguments],
     ) -> None:
         """Call a handler for each record of a consumer group, in the order of each key, until it is stopped.
@@ -236,22 +237,21 @@ class WorkerMethods(LetterMethods):
         :param prefetch: the maximum number of a queue's jobs that are fetched ahead. Each waits for up to a second.
         :param stop_timeout: the maximum seconds that a stop waits for running handlers.
         :param context: each "attempt" gets a copy of the caller's context variables, or each "thread" its own.
+        :param skip_superseded: finish an occurrence of a recurring schedule without an attempt if the next one is due.
         :param more: as for `consume`: protocol, assignors, instance, reset … With ``protocol="share"``, it is a queue.
         """
         _check_names(more, WorkerMethods.run, ConsumeArguments.__annotations__, OF_CLIENT)
         host, given = self._host.live, reading(topic, None, offset, None, False, group, dict(more))
-        rules = RetryRules(
-            check_error_types("errors", errors), tries, *as_converted((pause, retry_for, max_pause, give_up_on))
-        )
+        retried = check_error_types("errors", errors)
+        rules = RetryRules(retried, tries, *as_converted((pause, retry_for, max_pause, give_up_on)))
         options = SourceOptions(
             concurrency, order, buffer, as_converted(stop_timeout), as_converted(timeout), prefetch=prefetch
         )
         options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
         decode = partial(SchemaMethods.decode, self)
         decoding = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
-        attempts = PoolOptions(
-            rules, letter_route(dead_letter_topic, topic), as_converted(time_limit), context == "thread"
-        )
+        route = letter_route(dead_letter_topic, topic)
+        attempts = PoolOptions(rules, route, as_converted(time_limit), context == "thread", skip_superseded)
         pool = self._new_pool(host, decoding, attempts, self._publish_letter, host.tracer(group))
         await pool.run(topic, given, source_options(given, options, stop))
 

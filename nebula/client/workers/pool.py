@@ -20,6 +20,7 @@ from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.workers.direct import DirectFetcher
 from nebula.client.workers.handler import Handler, HandlerSlot, WorkerFault, in_new_context, traceback_of
+from nebula.client.workers.superseded import SupersededOccurrences
 from nebula.errors.client import ClientClosed, ClientError, DeliveryUnknown, InvalidArgument, TransactionMisuse
 
 if TYPE_CHECKING:
@@ -73,6 +74,7 @@ class PoolOptions(NamedTuple):
     time_limit: float | None
     keeps_context: bool
     """Whether each thread begins with an empty context and keeps it. Otherwise each attempt copies the caller's."""
+    skips_superseded: bool = False
 
 
 class HandlerPool:
@@ -80,6 +82,7 @@ class HandlerPool:
 
     _source: JobSource
     _direct: DirectFetcher | None
+    _superseded: SupersededOccurrences
     _topics: frozenset[str]
     """The names and patterns that the program has subscribed to."""
 
@@ -117,6 +120,7 @@ class HandlerPool:
         """Handle jobs until the worker is stopped. Cancelling, or Ctrl-C, stops it in order too."""
         host, self._topics = self._host, frozenset(topics)
         options = options._replace(rules=self._options.rules, schedule=host.schedule)
+        self._superseded = SupersededOccurrences(lambda: self._environment.wall_ms() + options.clock_ahead_ms())
         host.delay_exit()
         self._source = source = await host.run(
             lambda deadline: host.core.job_source(topics, deadline, given, options), None, lambda made: made.stop()
@@ -160,6 +164,8 @@ class HandlerPool:
         """Handle one job after the other. `overdue` is from the thread or task that this one replaces."""
         source, keeps_context, count = self._source, self._options.keeps_context, 0
         attempt = self._attempt if self._tracer is None else partial(self._traced_attempt, self._tracer)
+        if self._options.skips_superseded:
+            attempt = partial(self._unless_superseded, attempt)
         while not source.is_over:
             job = (source.take() or await self._wait_for_job()) if overdue is None else overdue.job
             if job is None:
@@ -200,6 +206,17 @@ class HandlerPool:
                 self._source.wake_others()
                 return job
         return None
+
+    async def _unless_superseded(
+        self,
+        attempt: Callable[[HandlerSlot, FetchedJob[Any]], Awaitable[None]],
+        slot: HandlerSlot,
+        job: FetchedJob[Any],
+    ) -> None:
+        if self._superseded.should_skip(job.message):
+            self._source.settle(job, FINISHED)
+        else:
+            await attempt(slot, job)
 
     async def _traced_attempt(self, tracer: ClientTracer, slot: HandlerSlot, job: FetchedJob[Any]) -> None:
         with tracer.processing(job.message):

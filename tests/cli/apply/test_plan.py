@@ -62,6 +62,16 @@ class PruningTests(SynchronousTestCase):
             self.assertEqual([each.value for each in changes(text, state, prune=True)], expected)
         self.assertEqual(plan_changes(declare("[groups.g]"), state, prune=False).notes, [])
 
+    def test_a_pause_stays_unless_the_file_names_it(self):
+        """If this failed, a deployment would resume a queue that an operator or a handler has paused."""
+        running = "nebula.max.running.jobs"
+        state = cluster({}, {}, groups={"g": {"nebula.paused": "true", "nebula.paused.until": "1" * 13, running: "3"}})
+        for lines, expected in (
+            ("configs.nebula.max.jobs.per.second = 0.5", {"nebula.max.jobs.per.second": "0.5", running: None}),
+            (f"configs.nebula.paused = false\nconfigs.{running} = 3", {"nebula.paused": "false"}),
+        ):
+            self.assertEqual([each.value for each in changes(f"[groups.g]\n{lines}", state, prune=True)], [expected])
+
     def test_prune_removes_no_topic_no_user_and_no_state_of_a_mirror(self):
         """If this failed, --prune would leave a permission granted, or remove more than the file covers."""
         self.assertEqual(

@@ -9,6 +9,7 @@ import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from itertools import accumulate
 from pathlib import Path
 from typing import IO, Any, Self
 
@@ -97,6 +98,28 @@ def lags(cluster: ProcessCluster) -> list[int]:
 
 class QueueTests(SynchronousTestCase):
     """Apache Kafka's KafkaShareConsumer on three nodes."""
+
+    def test_pause_and_limits(self) -> None:
+        """If this failed, Java's consumers, which take whole batches, would exceed a limit or ignore a pause."""
+        with ProcessCluster(3) as cluster, client(cluster) as nebula:
+            nebula.create_topic("work", partitions=PARTITIONS)
+            nebula.alter_group_configs("g", {"share.auto.offset.reset": "earliest", "nebula.max.running.jobs": 2})
+            nebula.publish_many("work", [(str(number), str(number)) for number in range(400)])
+            with Workers(cluster, 4, "work.ms=100") as workers:
+                eventually("thirty records are handled", lambda: len(workers.handled) >= 30, 120)
+                nebula.pause_group("g")
+                time.sleep(2.0)
+                steps = re.findall(r"^(took|record) ", workers.said, re.MULTILINE)
+                self.assertEqual(max(accumulate(1 if each == "took" else -1 for each in steps)), 2)
+                nebula.alter_group_configs("g", {"nebula.max.running.jobs": None, "nebula.max.jobs.per.second": 20})
+                time.sleep(2.0)
+                self.assertEqual(len(workers.taken), before := steps.count("took"))
+                nebula.resume_group("g")
+                time.sleep(10.0)
+                self.assertIn(len(workers.taken) - before, range(150, 201))
+                nebula.alter_group_configs("g", {"nebula.max.jobs.per.second": None})
+                eventually("all are handled", lambda: len(workers.handled) >= 400)
+                self.assertEqual(sorted(map(int, workers.handled)), list(range(400)))
 
     def test_workers_die(self) -> None:
         """Broken: records are lost, or held for ever, when half of 20 workers are killed in the middle of their

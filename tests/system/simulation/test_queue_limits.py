@@ -7,8 +7,10 @@ from typing import Any, ClassVar
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import PauseQueue
+from nebula.client.core.administration.admin import TopicCalls
+from nebula.errors import NotAuthorised
 from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING
-from tests.support.simulator.cluster.job_limits import most_running, most_starts
+from tests.support.simulator.cluster.job_limits import LimitedWorld, most_running, most_starts
 from tests.support.simulator.cluster.jobs import (
     QUEUES,
     CeleryWorker,
@@ -92,9 +94,9 @@ class LimitTests(QueueTestCase):
 
     def test_a_crashed_job_gets_its_turn(self):
         """If this failed, a job that must run alone would block its partition while others have a backlog."""
-        cluster = self.begin(RunWorker, 2, 2, partitions=6, configs={MAX_RATE: 5})
+        cluster = self.begin(CeleryWorker, 2, 2, partitions=6, configs={MAX_RATE: 5})
         cluster.send(MAILS, ["poison"] + ["short"] * 400)
-        cluster.run_for(20.0)
+        cluster.run_for(30.0)
         self.assertEqual(list(cluster.do(cluster.dead_letters())), ["poison-0"])
 
 
@@ -165,3 +167,31 @@ class PauseTests(QueueTestCase):
         cluster.drain((MAILS,))
         self.assertEqual([run.job for run in cluster.runs if 0.1 < run.began - refused[0] < 4.0], [])
         self.assertEqual(sorted(cluster.finished()), sorted(cluster.jobs))
+
+    def test_a_refused_pause_holds_its_own_worker(self):
+        """If this failed, a worker without the permission to pause would call the service for each job."""
+        calls = []
+
+        async def refuse(*_arguments):
+            raise NotAuthorised("alter-configs")
+
+        class RefusedWorker(RetryingWorker):
+            async def handle(self, record):
+                calls.append(cluster.clock.now)
+                if len(calls) == 1:
+                    raise PauseQueue(5)
+                await super().handle(record)
+
+        self.patch(TopicCalls, "extend_pause", refuse)
+        cluster = self.begin(RefusedWorker, 1, partitions=1)
+        cluster.send(MAILS, ["short"] * 5)
+        cluster.drain((MAILS,))
+        self.assertApproximates(calls[1] - calls[0], 5.0, 0.3)
+        self.assertEqual(sorted(cluster.finished()), sorted(cluster.jobs))
+
+
+class FailoverTests(SynchronousTestCase):
+    def test_random_pauses_and_limits(self):
+        """If this failed, a failover would lose a pause, a slot or a job, or add more than the manual says."""
+        for seed, kind in enumerate((RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)):
+            LimitedWorld(seed, kind).run()

@@ -149,9 +149,7 @@ class BufferedSource(Generic[PartitionT]):
 
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome | NextAttempt) -> None:
         if isinstance(outcome, NextAttempt):
-            job.move(JobState.RESCHEDULING)
-            job.set_history(outcome.history)
-            self._in_core(self._reschedule, job, outcome)
+            self._retry(job, outcome)
         else:
             self.backlog.settle(job, outcome)
 
@@ -169,6 +167,11 @@ class BufferedSource(Generic[PartitionT]):
 
     async def ended(self) -> None:
         await self._ended
+
+    def _retry(self, job: FetchedJob[PartitionT], attempt: NextAttempt) -> None:
+        job.move(JobState.RESCHEDULING)
+        job.set_history(attempt.history)
+        self._in_core(self._reschedule, job, attempt)
 
     def _in_core(self, call: Callable[..., object], *arguments: object) -> None:
         try:

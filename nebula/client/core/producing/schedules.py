@@ -289,13 +289,17 @@ async def find_schedule_topic(
         raise NoSuchTopic(f"{name} was not created: the cluster may have reached max_partitions") from None
 
 
-async def list_schedules(topics: TopicCalls, topic: str | None, limit: int, deadline: float) -> list[TopicSchedules]:
+async def list_schedules(
+    topics: TopicCalls, topic: str | None, limit: int, deadline: float, recurring: bool = False
+) -> list[TopicSchedules]:
     """The status of one topic with its next schedules, or of all topics."""
     count = check_integer("limit", limit, 0, MAX_LISTED)
+    if recurring and topic is None:
+        raise invalid_argument("topic", topic, "the topic whose recurring schedules are to be listed")
     if topic is None:
         report = await topics.report("scheduled/all", deadline)
     else:
-        path = f"scheduled/next/{topic}/{count}"
+        path = f"scheduled/{'rules' if recurring else 'next'}/{topic}/{count}"
         try:
             report = await topics.report(path, deadline, topic=topic)
         except NoSuchTopic as missing:  # its schedules may have outlived it

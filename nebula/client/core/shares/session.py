@@ -22,6 +22,7 @@ from nebula.client.core.shares.dead_letter_topic import QueueDeadLetters
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, ServerError, from_kafka
 from nebula.model import Offset, TopicPartition
 from nebula.wire import errors
+from nebula.wire.queue_restrictions import IS_LIMITED
 
 if TYPE_CHECKING:
     from nebula.wire import bodies
@@ -37,6 +38,9 @@ WITH_OTHERS, ALONE, SKIPS_LAST_TRIES = 1, 2, 3
 attempt, which must not fail because of another record. The others get no records while that one waits, unless they skip
 it.
 """
+LIMITED_ALONE_WAIT_S = 2.0
+"""The wait of a fetch for such a record in a queue with limits. While the member became idle, the leader may have
+given up its part of the limits, and must ask for it again."""
 MAX_SESSION_EPOCH = (1 << 31) - 1
 MAX_RECORDS_AT_ONCE = 500
 WORK_S = 1.0
@@ -331,6 +335,8 @@ class ShareFetcher:
     ) -> bodies.ShareFetchResponse:
         """Send one ShareFetch, take its records, and return its response. :raises ClientError: it failed."""
         session, settings = self._sessions[leader], self._cluster.settings
+        if last_tries == ALONE and session.restrictions & IS_LIMITED:
+            wait_s = LIMITED_ALONE_WAIT_S
         here = {each.identity: each for each in positions}
         rows = {
             identity: acknowledgements.get(identity, [])

@@ -297,6 +297,8 @@ nebula doctor --bundle -o json
 echo '[topics.orders]' | nebula apply - --check -o json
 """, since=EIGHTH),
     Step("nebula doctor --allow-fenced", since=NINTH),
+    Step("nebula group pause workers --for 1m", since=NINTH),
+    Step("nebula group resume workers", since=NINTH),
     Step(r"printf 'city,n\nKöln,1\n' | nebula topic produce rows --csv", older=" --normalize-json"),
     Step(f"printf %s {shlex.quote(JSON_LINES)} | nebula topic produce json-keys -J", older=" --normalize-json"),
     send("POST", "/topics/posted-keys/records?header=by=curl", JSON_LINES, "application/x-ndjson",
@@ -482,6 +484,7 @@ nebula schedule create recurring nightly -m v -k k -H h=v --cron '0 3 * * *' --z
 nebula schedule create recurring hourly -m v --every 1h --at @4000000000
 """, since=EIGHTH),
     send("POST", "/topics/recurring/schedules?at=@4000000001&id=weekly&every=1w", "v", "text/plain", since=EIGHTH),
+    Step("nebula schedule list recurring --recurring -o json", since=NINTH),
     program("list recurring schedules", """
 print([(each.id, each.at, each.cron, each.zone, each.every) for each in client.schedules("recurring")[0].next])
 """, since=EIGHTH),

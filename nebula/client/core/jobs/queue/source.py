@@ -180,6 +180,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self._withdraw_unstarted()
 
     def _withdraw_unstarted(self) -> None:
+        """Return the waiting jobs, and keep the taken ones from starting."""
         if unstarted := {job for job in self.fetcher.active.values() if job.state in (WAITING, TAKEN)}:
             self._withdrawn |= unstarted
             self.return_untaken(unstarted)
@@ -255,6 +256,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         return sender.send(1)
 
     # Failed jobs.
+
+    def _retry(self, job: QueueJob, attempt: NextAttempt) -> None:
+        if attempt.pauses_queue and self.fetcher.can_return_jobs:  # this thread takes its next job before the core runs
+            self.backlog.drop(lambda each: each.state is WAITING)
+        super()._retry(job, attempt)
 
     def _reschedule(self, job: QueueJob, attempt: NextAttempt, has_retry_topic: bool = True) -> None:
         assert self.options.rules is not None

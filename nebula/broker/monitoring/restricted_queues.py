@@ -1,0 +1,32 @@
+"""The report of the queues that are paused or limited."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import TypedDict
+
+from nebula.wire.queue_restrictions import QueueRestrictions
+
+
+class RestrictedQueue(TypedDict):
+    group: str
+    pause: str
+    """A phrase that describes its pause; empty without one."""
+    limits: str
+    """A phrase that describes its limits; empty without any."""
+
+
+class RestrictedQueuesReport(TypedDict):
+    rows: list[RestrictedQueue]
+
+
+def restricted_queues(
+    group_configs: Mapping[str, Mapping[str, str]], now_ms: int, may_describe: Callable[[str], bool]
+) -> RestrictedQueuesReport:
+    """List the groups with a pause or limits that the reader may describe, whether they exist yet or not."""
+    rows: list[RestrictedQueue] = []
+    for group, configs in sorted(group_configs.items()):
+        found = QueueRestrictions.of(configs, now_ms)
+        if (found.paused or found.is_limited) and may_describe(group):
+            rows.append({"group": group, "pause": found.describe_pause(), "limits": found.describe_limits()})
+    return {"rows": rows}

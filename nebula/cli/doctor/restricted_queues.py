@@ -1,0 +1,57 @@
+"""The pauses and limits of queues, as `nebula doctor`, `nebula explain` and `nebula group describe` report them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from shlex import quote
+from typing import TYPE_CHECKING
+
+from nebula.cli import report_paths
+from nebula.cli.doctor.findings import Finding
+from nebula.cli.reports import fetch_report, leaving_out
+from nebula.errors.client import ClientError
+
+if TYPE_CHECKING:
+    from nebula.broker.monitoring.restricted_queues import RestrictedQueue
+    from nebula.client import NebulaClient
+
+PAUSE_CHECK = "paused"
+
+
+def restriction_findings(client: NebulaClient, node: int | None) -> Iterator[Finding]:
+    """Name the queues that are paused or limited. Neither changes the exit status."""
+    try:
+        rows = _restricted_queues(client, node)
+    except ClientError as error:
+        yield Finding("unknown", "queues", None, f"not checked: {error.text or error.what}")
+        return
+    for row in rows:
+        if row["pause"]:
+            yield Finding("warn", PAUSE_CHECK, None, f"The queue {row['group']} is {row['pause']}.", _advice(row))
+        if row["limits"]:
+            yield Finding("ok", "queues", None, f"{row['group']} is {row['limits']}")
+
+
+def describe_restrictions(client: NebulaClient, group: str) -> list[str]:
+    """A line for a queue's pause, and one for its limits, if it has them."""
+    lines: list[str] = []
+    with leaving_out("the queue's pause and limits"):
+        for row in _restricted_queues(client, None):
+            if row["group"] == group:
+                lines += [f"It is {row['pause']}. {_advice(row)}"] if row["pause"] else []
+                lines += [f"It is {row['limits']}."] if row["limits"] else []
+    return lines
+
+
+def _restricted_queues(client: NebulaClient, node: int | None) -> list[RestrictedQueue]:
+    from nebula.client.reports import UnknownReport
+
+    try:
+        report = fetch_report(client, report_paths.RESTRICTED_QUEUES, node)
+    except UnknownReport:  # a cluster with a node of an earlier release has none
+        return []
+    return report["rows"] if report else []
+
+
+def _advice(row: RestrictedQueue) -> str:
+    return f"To let its jobs start, run `nebula group resume {quote(row['group'])}`."
