@@ -84,7 +84,7 @@ Where to look
     producers that are slowed down                  `replicas/commit_budget.py`, then `load/monitor.py`
     the memory of buffers and caches                `process/memory.py`
     a full or failing disk                          `disk/space.py`, `disk/commit.py`
-    corrupt files                                   `replicas/repair.py`, `upkeep/upkeep.py`
+    corrupt files                                   `replicas/repair.py`, `upkeep/scrubber.py`
     a port, a listener, an advertised address       `network/listeners.py`, `nebula.ports`
     a metric                                        the layer's own samples; `monitoring/observer.py` joins them
     a setting of the node                           `settings.py`

@@ -4,7 +4,7 @@ Importing this package registers the URL scheme ``nebula://`` with kombu, Celery
 kombu expects the model of AMQP: messages go to exchanges, and bindings route them to queues.
 This package maps it to topics:
 
-- A *task queue* is a topic and a share group of the same name (`task_queues`).
+- A *task queue* is a topic and a share group of the same name (`task_queues`, `queue_admin`).
   A task with a due time is a scheduled record, until it is due or revoked (`revocation`).
 - A *private queue* belongs to one process, and receives control commands, replies, events or results
   (`private_queues`). Such queues come and go with their processes, so they have no topics. Each is a position in the

@@ -14,7 +14,7 @@ from typing import Any
 from kombu.utils import json
 
 from nebula.celery.options import log
-from nebula.celery.task_queues import schedule_topics
+from nebula.celery.queue_admin import schedule_topics
 from nebula.client import Message, NebulaClient
 from nebula.client.core.consuming.offsets import fetch_batches
 from nebula.client.core.consuming.positions import measure_whole_batches

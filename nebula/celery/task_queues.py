@@ -4,54 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from itertools import groupby
 from typing import Any
 from weakref import WeakKeyDictionary
 
 from nebula.celery.options import Rank
-from nebula.celery.topics import known_offsets, live_keys
-from nebula.client import Consume, NebulaClient
+from nebula.client import Consume
 from nebula.client.core.jobs.job import FINISHED, FetchedJob, JobOutcome
 from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
 from nebula.client.core.jobs.queue.source import QueueSource
 from nebula.client.core.jobs.source import JobSource, SourceOptions
 from nebula.client.host import ClientHost
-from nebula.errors.client import InvalidGroup
-from nebula.records.schedules import schedule_topic
 
 MAX_BUFFERED_S = 1.0
 """Seconds after which fetched tasks that Celery has not taken go back to the queue, for other workers."""
-
-
-def queue_length(client: NebulaClient, topic: str) -> int:
-    """The number of unacknowledged records. It can include transaction markers, which follow scheduled tasks."""
-    offsets = known_offsets(client, topic)
-    lengths = {partition: high - low for partition, (low, high) in offsets.items()}
-    with suppress(InvalidGroup):  # no worker has consumed the queue yet
-        for row in client.group_lag(topic):
-            if row.topic == topic and row.lag >= 0:
-                lengths[row.partition] = min(row.lag, lengths[row.partition])
-    return sum(lengths.values())
-
-
-def schedule_topics(client: NebulaClient, topics: Sequence[str]) -> list[str]:
-    """The schedule topics that these topics have."""
-    names = [schedule_topic(each) for each in topics]
-    missing = client._call(lambda deadline: client._core.cluster.missing_topics(names, deadline), None)
-    return [each for each in names if each not in missing]
-
-
-def purge(client: NebulaClient, topic: str) -> int:
-    """Delete the waiting and scheduled tasks of a topic, and return their number."""
-    length = 0
-    for schedules in schedule_topics(client, [topic]):
-        length += len(pending := live_keys(client, schedules))
-        client.publish_many(schedules, [(key, None) for key in pending])
-    length += queue_length(client, topic)
-    for partition in client.offsets(topic):
-        client.delete_records(topic, partition, -1)
-    return length
 
 
 class PrefetchSlots(JobSlots):
@@ -79,24 +45,28 @@ class PrefetchSlots(JobSlots):
         return 0 if self.is_stalled else self.capacity() - sum(each.receiver.ready for each in fetchers)
 
     def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
-        wanted, sessions = self.free(fetchers), [each for fetcher in fetchers for each in fetcher.readable]
+        """Divide the free slots among the sessions. `had_jobs` is None for a session whose queue may have tasks."""
+        wanted = self.free(fetchers)
+        sessions = [each for fetcher in fetchers for each in fetcher.readable]
         free = wanted - sum(each.requested for each in sessions if not each.is_watching)
-        for _rank, equals in groupby(sorted(fetchers, key=self.ranks.__getitem__), self.ranks.__getitem__):
-            group = list(equals)
-            turns = sorted((each for fetcher in group for each in fetcher.readable), key=lambda each: each.fetched_at)
-            with_jobs = [each for each in turns if each.had_jobs is not False]
-            for session in (each for each in turns if not each.fetching):
+        for _rank, same_rank in groupby(sorted(fetchers, key=self.ranks.__getitem__), self.ranks.__getitem__):
+            group = list(same_rank)
+            by_last_fetch = sorted(
+                (each for fetcher in group for each in fetcher.readable), key=lambda each: each.fetched_at
+            )
+            with_jobs = [each for each in by_last_fetch if each.had_jobs is not False]
+            for session in (each for each in by_last_fetch if not each.fetching):
                 if wanted <= 0:
                     session.had_jobs = session.had_jobs or None  # an empty queue that is not watched may get tasks
                 elif session.had_jobs is False:
                     wait_s = self._max_wait_s if session.fetcher.is_idle else PROBE_S
-                    self._fetch(session, 1 if sessions[1:] else wanted, wait_s, last_tries)
+                    self._fetch(session, 1 if len(sessions) > 1 else wanted, wait_s, last_tries)
                 elif free > 0:
                     jobs = math.ceil(free / sum(not each.fetching for each in with_jobs))
                     self._fetch(session, jobs, 0.0 if session.epoch else FIRST_FETCH_S, last_tries)
                     free -= session.requested
             if with_jobs or any(each.receiver.is_starting and not each.receiver.is_stopping for each in group):
-                wanted = 0
+                wanted = 0  # higher ranks wait until this one is known to be empty
 
     def _fetch(self, session: JobSession, jobs: int, wait_s: float, last_tries: int) -> None:
         session.is_watching = session.had_jobs is False

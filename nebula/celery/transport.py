@@ -31,7 +31,8 @@ from nebula.celery.namespace import (
 )
 from nebula.celery.options import log, warn_ignored
 from nebula.celery.private_queues import PrivateQueue, PrivateReader
-from nebula.celery.task_queues import PrefetchSlots, TaskReader, purge, queue_length
+from nebula.celery.queue_admin import purge, queue_length
+from nebula.celery.task_queues import PrefetchSlots, TaskReader
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
 from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.jobs.queue.scheduler import PROBE_S

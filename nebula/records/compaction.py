@@ -41,10 +41,10 @@ from nebula.records.batch import (
 from nebula.records.compression import compress, decompress
 from nebula.records.record import MAX_RECORDS_BYTES, read_varint, write_varint
 
-DIGEST = 16
+DIGEST_BYTES = 16
 """Bytes of the digest that stands for a longer key. Two keys with the same digest would lose data; among 2**32 keys the
 probability of that is 2**-64."""
-WIDEST = 1 << 30
+MAX_FILLER_OFFSETS = 1 << 30
 """How many offsets one filler covers at most: its width is an int32."""
 LAST_HORIZON_MS = 1 << 62
 """`delete.retention.ms` may be the largest int64, and the horizon and the times relative to it must fit into one."""
@@ -67,7 +67,7 @@ class RecordSummary(NamedTuple):
 
 def key_or_digest(key: bytes) -> bytes:
     """The key itself, or its digest if the key is longer than that."""
-    return key if len(key) < DIGEST else blake2b(key, digest_size=DIGEST).digest()
+    return key if len(key) < DIGEST_BYTES else blake2b(key, digest_size=DIGEST_BYTES).digest()
 
 
 def is_filler(header: Header) -> bool:
@@ -77,7 +77,22 @@ def is_filler(header: Header) -> bool:
 
 def filler_batch(base: Offset, end: Offset, term: Term) -> bytes:
     """A batch without records that covers `base` to `end`."""
-    return _seal([base, 0, term, 2, 0, 0, end - base - 1, -1, -1, -1, -1, -1, 0], b"")
+    header = Header(
+        base_offset=base,
+        length=0,
+        leader_epoch=term,
+        magic=2,
+        crc=0,
+        attributes=0,
+        last_offset_delta=end - base - 1,
+        base_timestamp=-1,
+        max_timestamp=-1,
+        producer_id=-1,
+        producer_epoch=-1,
+        base_sequence=-1,
+        count=0,
+    )
+    return _encode_batch(header, b"")
 
 
 def filler_from(header: Header, offset: Offset) -> bytes:
@@ -93,25 +108,25 @@ def locate_records(batch: Buffer, header: Header) -> tuple[bytes, list[RecordSum
     data = decompress(header.codec, payload, MAX_RECORDS_BYTES) if header.codec else payload
     if header.count > len(data):
         raise InvalidBatch(f"{header.count} records in {len(data)} bytes")
-    return data, list(_rows(data, header))
+    return data, list(_summarize_records(data, header))
 
 
-def _rows(data: bytes, header: Header) -> Iterator[RecordSummary]:
+def _summarize_records(data: bytes, header: Header) -> Iterator[RecordSummary]:
     base, cursor = header.base_offset, 0
     for _ in range(header.count):
         at = cursor
         size, cursor = read_varint(data, cursor)
         end = cursor + size
-        time, body = read_varint(data, cursor + 1)
-        delta, cursor = read_varint(data, body)
-        length, cursor = read_varint(data, cursor)
+        timestamp_delta, body = read_varint(data, cursor + 1)
+        offset_delta, cursor = read_varint(data, body)
+        key_length, cursor = read_varint(data, cursor)
         key = None
-        if length >= 0:
-            key, cursor = data[cursor : cursor + length], cursor + length
-        value, cursor = read_varint(data, cursor)
+        if key_length >= 0:
+            key, cursor = data[cursor : cursor + key_length], cursor + key_length
+        value_length, cursor = read_varint(data, cursor)
         if size < 0 or end > len(data) or cursor > end:
             raise InvalidBatch("a record longer than its batch")
-        yield RecordSummary(base + delta, key, value < 0, time, at, body, end)
+        yield RecordSummary(base + offset_delta, key, value_length < 0, timestamp_delta, at, body, end)
         cursor = end
 
 
@@ -138,38 +153,38 @@ def compact_batch(
     :param aborted: the batch belongs to an aborted transaction.
     """
     if aborted:
-        return _emptied(header) if needed else None
+        return _empty_batch(header) if needed else None
     try:
-        data, found = locate_records(batch, header)
+        data, records = locate_records(batch, header)
     except InvalidBatch:
         return batch
-    passed = bool(header.attributes & HORIZON) and header.base_timestamp <= now_ms
+    is_past_horizon = bool(header.attributes & HORIZON) and header.base_timestamp <= now_ms
     kept = []
-    for row in found:
+    for row in records:
         if row.offset < below:
             if row.key is None or (latest(key_or_digest(row.key)) or 0) > row.offset:
                 continue
-            if row.tombstone and passed and row.offset < settled:
+            if row.tombstone and is_past_horizon and row.offset < settled:
                 continue
         kept.append(row)
     has_horizon = bool(header.attributes & HORIZON) or not any(row.tombstone for row in kept)
-    if len(kept) == len(found) and has_horizon:
+    if len(kept) == len(records) and has_horizon:
         return batch
     if not kept:
-        return _emptied(header) if needed else None
-    return _rebuilt(header, data, kept, None if has_horizon else now_ms + delete_after_ms)
+        return _empty_batch(header) if needed else None
+    return _rebuild_batch(header, data, kept, None if has_horizon else now_ms + delete_after_ms)
 
 
-def _emptied(header: Header) -> bytes:
+def _empty_batch(header: Header) -> bytes:
     attributes = header.attributes & LOG_APPEND_TIME
     fields = header._replace(attributes=attributes, base_timestamp=-1, max_timestamp=-1, count=0)
-    return _seal(list(fields), b"")
+    return _encode_batch(fields, b"")
 
 
 def with_delete_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes:
     """The batch with the time when all of it may be deleted (rule 5)."""
-    data, found = locate_records(batch, header)
-    return _rebuilt(header, data, found, horizon_ms)
+    data, records = locate_records(batch, header)
+    return _rebuild_batch(header, data, records, horizon_ms)
 
 
 def with_later_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes | None:
@@ -177,28 +192,29 @@ def with_later_horizon(batch: Buffer, header: Header, horizon_ms: int) -> bytes 
     if not header.attributes & HORIZON or header.base_timestamp >= horizon_ms:
         return None
     try:
-        data, found = locate_records(batch, header)
+        data, records = locate_records(batch, header)
     except InvalidBatch:  # rule 6
         return None
-    return _rebuilt(header, data, found, horizon_ms) if any(row.tombstone for row in found) else None
+    return _rebuild_batch(header, data, records, horizon_ms) if any(row.tombstone for row in records) else None
 
 
-def _rebuilt(header: Header, data: bytes, kept: list[RecordSummary], horizon_ms: int | None) -> bytes:
+def _rebuild_batch(header: Header, data: bytes, kept: list[RecordSummary], horizon_ms: int | None) -> bytes:
     """The batch with only the records in `kept`. With `horizon_ms` their times become relative to it."""
     base = header.base_timestamp if horizon_ms is None else min(horizon_ms, LAST_HORIZON_MS)
     if horizon_ms is None:
         body = b"".join([data[row.at : row.end] for row in kept])
     else:
-        body = b"".join([_dated(data, row, header.base_timestamp - base) for row in kept])
+        body = b"".join([_shift_timestamp(data, row, header.base_timestamp - base) for row in kept])
     newest = header.max_timestamp
     if not header.attributes & LOG_APPEND_TIME:
         newest = max(header.base_timestamp + row.time for row in kept)
     attributes = header.attributes | (0 if horizon_ms is None else HORIZON)
     fields = header._replace(attributes=attributes, base_timestamp=base, max_timestamp=newest, count=len(kept))
-    return _seal(list(fields), compress(header.codec, body) if header.codec else body)
+    return _encode_batch(fields, compress(header.codec, body) if header.codec else body)
 
 
-def _dated(data: bytes, row: RecordSummary, shift: int) -> bytes:
+def _shift_timestamp(data: bytes, row: RecordSummary, shift: int) -> bytes:
+    """Encode a record again, with `shift` added to its relative timestamp."""
     body = bytearray(b"\0")
     write_varint(body, row.time + shift)
     body += data[row.body : row.end]
@@ -210,8 +226,9 @@ def _dated(data: bytes, row: RecordSummary, shift: int) -> bytes:
 _CRC = struct.Struct(">I")
 
 
-def _seal(fields: list[int], body: bytes) -> bytes:
-    fields[1] = HEADER_SIZE - LENGTH_FROM + len(body)
+def _encode_batch(header: Header, body: bytes) -> bytes:
+    """Join a header and its records, and set the length and the checksum."""
+    fields = header._replace(length=HEADER_SIZE - LENGTH_FROM + len(body))
     out = bytearray(HEADER.pack(*fields)) + body
     _CRC.pack_into(out, CRC_FROM - 4, crc32c(memoryview(out)[CRC_FROM:]))
     return bytes(out)

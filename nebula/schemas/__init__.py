@@ -8,6 +8,7 @@ and a registry of them that is Confluent's in its API and in its records.
     `values`       keys and values of records, decoded by the schemas that they name
     `avro_schemas`, `json_schemas`, `protobuf_schemas`    each kind's parser, rules of compatibility and decoder
     `proto_text`, `proto_descriptors`    the text of a `.proto` file, and its descriptor
+    `proto_imports`, `proto_compatibility`    the imports of a `.proto` file, and the comparison of two
     `comparison`   comparing types that contain themselves
     `__main__`     the process in which a node parses schemas and decodes values
 

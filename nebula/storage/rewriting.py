@@ -10,7 +10,14 @@ from typing import Any, NamedTuple
 
 from nebula.model import Buffer, InvalidBatch, Offset, Position
 from nebula.records.batch import HORIZON, Header, newest_ms, read_header
-from nebula.records.compaction import DIGEST, WIDEST, compact_batch, filler_batch, key_or_digest, locate_records
+from nebula.records.compaction import (
+    DIGEST_BYTES,
+    MAX_FILLER_OFFSETS,
+    compact_batch,
+    filler_batch,
+    key_or_digest,
+    locate_records,
+)
 from nebula.records.control import ends_transaction
 from nebula.storage.disk import File
 from nebula.storage.ended_transactions import EndedTransactions
@@ -282,7 +289,7 @@ class SegmentWriter:
         covered = self._covered
         if covered is None or batch.end.term != covered[1].term:
             return False
-        return batch.end.offset - covered[0].offset <= WIDEST
+        return batch.end.offset - covered[0].offset <= MAX_FILLER_OFFSETS
 
     def cover(self, batch: FoundBatch, data: memoryview) -> None:
         """Cover the offsets of a batch that is removed. :param data: its bytes."""
@@ -321,7 +328,7 @@ class SegmentWriter:
         self._flush()
 
 
-ROW = DIGEST + 8
+ROW = DIGEST_BYTES + 8
 """Bytes of a key, or of its digest, and of its offset."""
 ENTRY_BYTES = 40
 """Memory for one key in a bucket, with what the bucket has in reserve."""
@@ -329,7 +336,7 @@ FEW = 50_000
 """Keys that are kept in a dict, where each takes some 190 bytes."""
 IN_BUCKET = 64
 """The average number of rows per bucket when the map is full. A lookup scans all of them."""
-FILL = [bytes(DIGEST - 1 - length) + bytes([length]) for length in range(DIGEST)]
+FILL = [bytes(DIGEST_BYTES - 1 - length) + bytes([length]) for length in range(DIGEST_BYTES)]
 """Padding that extends a short key to the length of a digest.
 It ends with the key's length, so padded keys never collide."""
 OFFSET = Struct(">Q")
@@ -379,7 +386,7 @@ class LatestOffsets:
     def _put(self, rows: Iterable[tuple[bytes, Offset]]) -> None:
         buckets, mask, pack = self._buckets, self._mask, OFFSET.pack
         for key, offset in rows:
-            word = key if len(key) == DIGEST else key + FILL[len(key)]
+            word = key if len(key) == DIGEST_BYTES else key + FILL[len(key)]
             number = hash(word) & mask
             bucket = buckets[number]
             if bucket is None:
@@ -391,21 +398,21 @@ class LatestOffsets:
                 bucket += word + pack(offset)
                 self._count += 1
             else:
-                self._replaced(OFFSET.unpack_from(bucket, at + DIGEST)[0])
-                OFFSET.pack_into(bucket, at + DIGEST, offset)
+                self._replaced(OFFSET.unpack_from(bucket, at + DIGEST_BYTES)[0])
+                OFFSET.pack_into(bucket, at + DIGEST_BYTES, offset)
 
     def get(self, key: bytes) -> Offset | None:
         """The key's last offset; None if it is not here."""
         if not self._buckets:
             return self._few.get(key)
-        word = key if len(key) == DIGEST else key + FILL[len(key)]
+        word = key if len(key) == DIGEST_BYTES else key + FILL[len(key)]
         bucket = self._buckets[hash(word) & self._mask]
         if bucket is None:
             return None
         at = bucket.find(word)
         if at > 0 and at % ROW:
             at = _find(bucket, word, at)
-        return OFFSET.unpack_from(bucket, at + DIGEST)[0] if at >= 0 else None
+        return OFFSET.unpack_from(bucket, at + DIGEST_BYTES)[0] if at >= 0 else None
 
 
 def _find(bucket: bytearray, word: bytes, at: int) -> int:

@@ -10,6 +10,7 @@ through another process.
 - `entry` is the entry point of a worker node's process.
 - `machine` is the supervisor: a service that starts the worker nodes, restarts those that exit, performs rolling
   restarts, and stops them.
+- `worker_process` runs and watches the process of one worker node.
 - `notices` has a worker node's notifications to its supervisor.
 
 The supervisor takes no part in the worker nodes' traffic. If it is killed, they shut down gracefully.

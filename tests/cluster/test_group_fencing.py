@@ -42,10 +42,10 @@ class OffsetRules:
         group, offsets = self.group, self.group.offsets
 
         def deletable():
-            return [*expired_offsets(group, 100)], group.unused
+            return [*expired_offsets(group, 100)], group.is_inactive
 
         offsets.keep({T: offset(1)})
-        self.assertEqual(([*expired_offsets(group, 99)], group.idle, group.blank), ([], False, False))
+        self.assertEqual(([*expired_offsets(group, 99)], group.is_deletable, group.is_unsaved), ([], False, False))
         offsets.in_flight.update([T, T])
         offsets.clear_in_flight([T])
         self.assertEqual(deletable(), ([], False))
@@ -61,7 +61,8 @@ class OffsetRules:
     def test_a_failed_deletion_reopens_the_group(self):
         """If this failed, a group would be deleted twice, or stay unusable after a failed deletion."""
         self.assertEqual(
-            [self.group.seal(), self.group.seal(), self.group.state, self.group.unused], [True, False, "Dead", False]
+            [self.group.seal(), self.group.seal(), self.group.state, self.group.is_inactive],
+            [True, False, "Dead", False],
         )
         self.group.unseal()
         self.assertEqual(self.group.state, "Empty")
@@ -95,9 +96,9 @@ class ClassicGroupTests(OffsetRules, Story):
         """If this failed, offsets would expire while a consumer is joining."""
         self.group.offsets.keep({T: offset(1)})
         (refused,) = self.join(require_id=True)
-        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.unused), ([], False))
+        self.assertEqual(([*expired_offsets(self.group, 100)], self.group.is_inactive), ([], False))
         self.group.leave(refused.member_id, None, self.now)
-        self.assertTrue(self.group.unused)
+        self.assertTrue(self.group.is_inactive)
         self.join()
         self.assertEqual(([*expired_offsets(self.group, 100)], self.group.seal()), ([], False))
 
@@ -160,7 +161,7 @@ class ConsumerGroupTests(OffsetRules, ConsumerStory):
         self.group.offsets.keep({T: offset(1), U: offset(1)})
         self.join("m")
         self.assertEqual(
-            ([*expired_offsets(self.group, 10**9)], self.group.unused, self.group.seal()), ([U], False, False)
+            ([*expired_offsets(self.group, 10**9)], self.group.is_inactive, self.group.seal()), ([U], False, False)
         )
 
     def test_classic_members_are_fenced(self):

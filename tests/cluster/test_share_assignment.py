@@ -82,7 +82,7 @@ class InitializationTests(SynchronousTestCase):
     def test_only_stored_partitions_are_assigned(self):
         """If this failed, a member would get a partition without a state, or a new partition would skip records."""
         self.join()
-        self.assertEqual((self.answers, self.group.unused), ([], False))
+        self.assertEqual((self.answers, self.group.is_inactive), ([], False))
         self.assertEqual(self.store(errors.NONE, errors.NOT_COORDINATOR), [(0, UNKNOWN), (1, UNKNOWN)])
         self.assertEqual([each.partition for each in self.answers[0].assigned], [0])
         self.host.set_topic("t", 3)
@@ -97,9 +97,9 @@ class InitializationTests(SynchronousTestCase):
         self.group.heartbeat(ShareHeartbeat("m", -1), self.host.time, self.answers.append)
         self.assertLessEqual({*self.host.records()}, {*self.group.keys})
         for name, count in (("t", 3), ("u", 1)):
-            self.assertEqual((self.group.idle, len(self.group.partitions)), (False, count))
+            self.assertEqual((self.group.is_deletable, len(self.group.partitions)), (False, count))
             self.group.end_topics([self.host.topic(name).topic_id])
-        self.assertTrue(self.group.idle)
+        self.assertTrue(self.group.is_deletable)
 
     def test_committed_offsets_outlast_a_failed_initialization(self):
         """If this failed, a converted group would lose its offset, or use that of a deleted topic."""

@@ -138,7 +138,7 @@ class TaskTests(StreamsStory):
         """Broken: a deleted group comes back with its old topology."""
         self.join("a")
         self.beat("a", -1)
-        self.assertEqual((self.group.state, self.group.idle), ("Empty", True))
+        self.assertEqual((self.group.state, self.group.is_deletable), ("Empty", True))
         self.assertLessEqual(set(self.host.records()), set(self.group.keys))
         kinds = {found[1].kind for key in self.group.keys if (found := STREAMS_RECORDS.decode_key(key)) is not None}
         self.assertEqual(kinds, {StreamsRecordKind.GROUP, StreamsRecordKind.TARGET, StreamsRecordKind.TOPOLOGY})
@@ -277,7 +277,7 @@ class TopologyTests(StreamsStory):
         self.assertIn("the maximum is 500", str(self.join("a", StreamsTopology(0, many))))
         twice = StreamsTopology(0, COUNTS.subtopologies * 2)
         self.assertEqual(code(self.join("a", twice)), errors.STREAMS_INVALID_TOPOLOGY)
-        self.assertTrue(self.group.blank)
+        self.assertTrue(self.group.is_unsaved)
 
     def test_another_topology(self) -> None:
         """Broken: instances with different code share a group, and read each other's state."""

@@ -13,7 +13,7 @@ from google.type import money_pb2
 from grpc_tools import protoc
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.schemas.protobuf_schemas import CONFLUENT
+from nebula.schemas.proto_imports import CONFLUENT
 from nebula.schemas.values import decode_value
 from tests.schemas.test_kinds import EVERY_PROTO, message, proto, schema
 

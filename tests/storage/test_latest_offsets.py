@@ -6,14 +6,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.records.compaction import DIGEST, key_or_digest
+from nebula.records.compaction import DIGEST_BYTES, key_or_digest
 from nebula.storage import rewriting
 from nebula.storage.rewriting import ENTRY_BYTES, LatestOffsets
 from tests.support.tiers import in_tier
 
 TIER = "quick"
 
-KEYS = st.one_of(st.binary(max_size=3), st.binary(min_size=DIGEST - 1, max_size=DIGEST + 1)).map(key_or_digest)
+KEYS = st.one_of(st.binary(max_size=3), st.binary(min_size=DIGEST_BYTES - 1, max_size=DIGEST_BYTES + 1)).map(
+    key_or_digest
+)
 
 
 class LatestOffsetsTests(SynchronousTestCase):
@@ -21,7 +23,7 @@ class LatestOffsetsTests(SynchronousTestCase):
 
     def test_keys_that_resemble_each_other(self) -> None:
         """If this failed, compaction would take one key for another, and delete its last record."""
-        keys = [key_or_digest(byte * size) for byte in (b"\0", b"\1") for size in range(DIGEST + 2)]
+        keys = [key_or_digest(byte * size) for byte in (b"\0", b"\1") for size in range(DIGEST_BYTES + 2)]
         for few, most in ((0, 1), (5, 1000), (1000, 1)):
             self.compare_with_a_dict(keys[::-1] + keys, few, most)
 

@@ -47,14 +47,14 @@ from nebula.supervisor.names import machine_of
 
 MAX_CREATING = 100
 """The maximum number of concurrent automatic topic creations. A client that needs more asks again."""
-KAFKAS_OWN = "__cluster_metadata"
-"""Kafka keeps its metadata under this name; tools take it for that."""
+KAFKA_METADATA_TOPIC = "__cluster_metadata"
+"""The name of Kafka's metadata log. Tools would mistake a topic of this name for it."""
 COORDINATED_CONFIGS = {"cleanup.policy": "compact"}
 """Configs of coordinators' topics: only the last record of each key counts."""
 ReplicaNodes = tuple[NodeName, ...]
 """The nodes of one partition's replicas, preferred leader first."""
-Assigned = tuple[int, Sequence[int]]
-"""A partition's number and the ids of the nodes that shall have it."""
+ManualAssignment = tuple[int, Sequence[int]]
+"""A partition's number, and the IDs of the nodes for its replicas."""
 
 
 class TopicCreation:
@@ -68,7 +68,7 @@ class TopicCreation:
         self._rng = rng
         self.creating: set[str] = set()
         """Topics being created because a client, or a group, uses them."""
-        self._coming = 0
+        self._pending_partitions = 0
         """The number of partitions being created."""
 
     def plan(
@@ -76,83 +76,85 @@ class TopicCreation:
         name: str,
         partitions: int = -1,
         replication: int = -1,
-        assignments: Sequence[Assigned] = (),
+        assignments: Sequence[ManualAssignment] = (),
         configs: Mapping[str, str | None] | None = None,
-        load: dict[NodeName, int] | None = None,
+        leader_counts: dict[NodeName, int] | None = None,
     ) -> CreateTopic:
-        """The command that creates `name`, checked; -1 is this node's default.
+        """Validate a new topic, and return the command that creates it. A count of -1 means this node's default.
 
-        `load` counts leaders per node, for many topics at once.
-
-        :raises ClusterChangeRefused: the topic exists, or cannot be as asked.
-        :raises BadTopicName: or its name is not legal.
-        :raises BadConfig: or one of its configs is not.
+        :param leader_counts: the leaders on each node. Plans that share it balance their leaders together.
+        :raises ClusterChangeRefused: the topic exists, or its partitions cannot be placed.
+        :raises BadTopicName: the name is invalid.
+        :raises BadConfig: a config is invalid.
         """
-        state, asked = self._view.state, configs or {}
+        state, requested = self._view.state, configs or {}
         if not self._view.formed:
             raise NotCaughtUp("the cluster is not formed yet")
         if not self._view.caught_up:  # it may know a part of the nodes only, and would plan too few replicas
             raise NotCaughtUp("this node has just started and has not caught up with the cluster yet")
         validate_name(name)
-        if name == KAFKAS_OWN:
+        if name == KAFKA_METADATA_TOPIC:
             raise ClusterChangeRefused(f"Creation of internal topic {name} is prohibited.")
         if name in state.topics.topics:
             raise TopicNameTaken(f"Topic '{name}' already exists.")
         if (other := state.topics.colliding(name)) is not None:
             raise BadTopicName(f"Topic '{name}' collides with existing topic: {other}")
-        holds_schedules = bool(target_of(name)) and not is_created_ordinary(name, validate_configs(asked))
+        holds_schedules = bool(target_of(name)) and not is_created_ordinary(name, validate_configs(requested))
         preset = default_configs(self._view.topic(target_of(name))) if holds_schedules else None
         if preset is not None:
             validate_new(name, state.level)
             if partitions not in (-1, 1) or len(assignments) > 1:
                 raise PartitionCountRefused(ONE_PARTITION)
-            asked, partitions = {**preset, **asked}, -1 if assignments else 1
-        valid = validate_configs(asked)
+            requested, partitions = {**preset, **requested}, -1 if assignments else 1
+        valid = validate_configs(requested)
         if holds_schedules:
             validate_schedule_configs(name, valid)
         validate_topic(valid, state.cluster_configs, state.level, preset)
         validate_tiering(name, {}, {**state.topics.defaults, **valid}, state.level, bool(self._settings.tier))
         if not assignments:
-            replicas = self._placed(state, partitions, replication, load)
+            replicas = self._place_replicas(state, partitions, replication, leader_counts)
         elif (partitions, replication) != (-1, -1):
             raise ClusterChangeRefused(
                 "A manual partition assignment was specified, but the counts were not set to -1."
             )
         else:
-            replicas = _assigned(state, sorted(assignments))
+            replicas = _check_assignments(state, sorted(assignments))
         topic_id = "%032x" % self._rng.getrandbits(128)
         return CreateTopic(name, topic_id, tuple((0, names) for names in replicas), valid)
 
-    def _placed(
-        self, state: ClusterState, partitions: int, replication: int, load: dict[NodeName, int] | None
+    def _place_replicas(
+        self, state: ClusterState, partitions: int, replication: int, leader_counts: dict[NodeName, int] | None
     ) -> tuple[ReplicaNodes, ...]:
         count = self._settings.partitions if partitions == -1 else partitions
         if not 1 <= count <= MAX_PARTITIONS:
             raise PartitionCountRefused(f"Number of partitions must be between 1 and {MAX_PARTITIONS}, not {count}.")
-        return place_partitions(state, count, replication, count_leaderships(state) if load is None else load)
+        return place_partitions(
+            state, count, replication, count_leaderships(state) if leader_counts is None else leader_counts
+        )
 
     def create(self, command: CreateTopic | AddPartitions | Reassign) -> Deferred[Any]:
         """Submit a plan; fires when it is applied.
 
         :raises ClusterChangeRefused: (as failure) a concurrent change has invalidated the plan.
-        :raises TooManyPartitions: (as failure) the cluster would have more than it may.
+        :raises TooManyPartitions: (as failure) the cluster would exceed `max_partitions`.
         """
         new = 0 if isinstance(command, Reassign) else len(command.partitions)
         if isinstance(command, CreateTopic) and command.name in COORDINATED:
             new = 0  # groups and transactions must work even in a cluster at its partition limit
-        have, limit = len(self._view.state.topics.by_group) + self._coming, self._settings.max_partitions
-        if new and have + new > limit:
+        total, limit = len(self._view.state.topics.by_group) + self._pending_partitions, self._settings.max_partitions
+        if new and total + new > limit:
             text = (
-                f"The cluster has {have} partitions, and {new} more would exceed its limit of {limit} (max_partitions)."
+                f"The cluster has {total} partitions, and {new} more would exceed its limit of {limit} "
+                "(max_partitions)."
             )
             return fail(TooManyPartitions(text))
-        self._coming += new
+        self._pending_partitions += new
 
-        def over(outcome: Any) -> Any:
-            self._coming -= new
+        def finished(outcome: Any) -> Any:
+            self._pending_partitions -= new
             return outcome
 
-        return self._view.submit(command).addBoth(over).addCallback(result_or_raise)
+        return self._view.submit(command).addBoth(finished).addCallback(result_or_raise)
 
     def first_use(self, name: str) -> Deferred[NebulaError | None]:
         """Like `ensure`, for a client's first use of `name`:
@@ -173,9 +175,9 @@ class TopicCreation:
         return self.ensure(name) if target in self.creating or topic is not None else succeed(None)
 
     def ensure(self, name: str) -> Deferred[NebulaError | None]:
-        """Create `name` with the defaults unless it exists or is being created.
+        """Create a topic with the defaults, unless it exists or is being created.
 
-        Fires with why it was refused, or None. It never fails, so a caller may leave it alone: its client asks again.
+        Fires with the error that refused it, or with None. Callers may ignore the result, because clients retry.
         """
         if name in self.creating or self._view.topic(name) is not None:
             return succeed(None)
@@ -192,7 +194,7 @@ class TopicCreation:
             return succeed(refused)
         self.creating.add(name)
 
-        def over(outcome: Any) -> Any:
+        def finished(outcome: Any) -> Any:
             self.creating.discard(name)
             return outcome
 
@@ -200,20 +202,20 @@ class TopicCreation:
             failure.trap(NebulaError)
             return failure.value
 
-        return self.create(command).addBoth(over).addCallbacks(lambda _outcome: None, failed)
+        return self.create(command).addBoth(finished).addCallbacks(lambda _outcome: None, failed)
 
 
 def count_leaderships(state: ClusterState) -> dict[NodeName, int]:
-    """How many partitions each registered node is to lead."""
+    """Count the partitions for which each registered node is the preferred leader."""
     return {name: state.topics.leads[name] for name in state.nodes}
 
 
 def place_partitions(
-    state: ClusterState, count: int, replication: int, load: dict[NodeName, int]
+    state: ClusterState, count: int, replication: int, leader_counts: dict[NodeName, int]
 ) -> tuple[ReplicaNodes, ...]:
-    """Places for `count` partitions; `load` is counted on.
-    `replication` -1: one replica for each machine, three at most.
+    """Choose the replicas of `count` partitions, and add their leaders to `leader_counts`.
 
+    :param replication: -1 means one replica on each machine, and three at most.
     :raises ReplicaCountRefused: there are fewer nodes than replicas.
     """
     names = state.active_nodes
@@ -221,16 +223,16 @@ def place_partitions(
     if not 1 <= factor <= len(names):
         drained = f" Drained nodes accept no replicas: {', '.join(sorted(state.drained))}." if state.drained else ""
         raise ReplicaCountRefused(f"Replication factor: {factor} larger than available brokers: {len(names)}.{drained}")
-    placed = place(names, count, factor, load, state.racks)
+    placed = place(names, count, factor, leader_counts, state.racks)
     for replicas in placed:
-        load[replicas[0]] = load.get(replicas[0], 0) + 1
+        leader_counts[replicas[0]] = leader_counts.get(replicas[0], 0) + 1
     return placed
 
 
-def _assigned(state: ClusterState, rows: Sequence[Assigned]) -> tuple[ReplicaNodes, ...]:
-    """An explicit assignment of all partitions, checked.
+def _check_assignments(state: ClusterState, rows: Sequence[ManualAssignment]) -> tuple[ReplicaNodes, ...]:
+    """Validate the manual assignments of all partitions, and return their nodes.
 
-    :raises PlacementRefused: gaps, or what `nodes_with_ids` refuses.
+    :raises PlacementRefused: a partition is missing, or has invalid replicas.
     """
     if [number for number, _ids in rows] != list(range(len(rows))):
         raise PlacementRefused("partitions must be numbered from 0 without gaps")
@@ -238,9 +240,9 @@ def _assigned(state: ClusterState, rows: Sequence[Assigned]) -> tuple[ReplicaNod
 
 
 def nodes_with_ids(state: ClusterState, ids: Sequence[int], factor: int | None = None) -> ReplicaNodes:
-    """The nodes with these ids, as one partition's replicas.
+    """Return the names of the nodes for one partition's replicas.
 
-    :raises PlacementRefused: there are none, one twice, unknown ones, or other than `factor`.
+    :raises PlacementRefused: the list is empty, has a repeated or unknown ID, or its length is not `factor`.
     """
     names = {info.node_id: name for name, info in state.nodes.items()}
     problem = ""

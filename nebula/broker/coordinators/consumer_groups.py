@@ -201,7 +201,11 @@ class GroupShard(Shard):
         found = self.groups.get(name)
         if isinstance(found, ShareGroup):
             return found
-        if found is not None and not found.blank and not (self.loaded and found.unused and self.is_undecided(name)):
+        if (
+            found is not None
+            and not found.is_unsaved
+            and not (self.loaded and found.is_inactive and self.is_undecided(name))
+        ):
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a share group.")
         made = self._begin(ShareGroup(name, SHARE_SETTINGS, self))
         if made.offsets:  # they stay in the log until the group's first record, which follows its start offsets
@@ -254,11 +258,11 @@ class GroupShard(Shard):
                     errors.GROUP_MAX_SIZE_REACHED,
                     f"the groups use more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB of memory",
                 )
-        elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.blank)) and not running:
+        elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.is_unsaved)) and not running:
             text = f"Group {group.name} has members that use a different group protocol."
             raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL, text)
         else:
-            if self.loaded and not before.blank:
+            if self.loaded and not before.is_unsaved:
                 self._outdated[group.name] = self._keys(before)
             before.abandon(errors.REBALANCE_IN_PROGRESS)
             if isinstance(before, Group):
@@ -302,7 +306,7 @@ class GroupShard(Shard):
 
     def tidy(self, group: AnyGroup) -> None:
         """Drop the group if it is still empty: a refused request must not leave one behind."""
-        if group.blank:
+        if group.is_unsaved:
             self._drop(group)
 
     # ── writing ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -700,12 +704,12 @@ def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
     yield 1 + len(group.offsets) // 20
     before_ms = shard.wall_ms() - shard.doubt_ms() - shard.settings.retention_ms
     old = list(islice(expired_offsets(group, before_ms), EXPIRED_MAX))
-    if not old and not group.idle:
+    if not old and not group.is_deletable:
         return False
     refused: list[Failure] = []
-    if not group.unused or len(old) < len(group.offsets):
+    if not group.is_inactive or len(old) < len(group.offsets):
         shard.forget(group, old).addErrback(_passed, refused)
-    elif group.blank:
+    elif group.is_unsaved:
         shard.tidy(group)
     else:
         shard.delete(group).addErrback(_passed, refused)

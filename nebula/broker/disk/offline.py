@@ -30,7 +30,7 @@ from nebula.storage.segment import BLOCK, FoundBatch, UnreadableLog, walk
 from nebula.storage.small_files import Quarantine, decode_start
 
 DELETED, ABORTED, UNDECIDED = "deleted", "aborted", "undecided"
-"""Why a record in the files is none for consumers. The last: the files do not have the end of its transaction."""
+"""The reasons why consumers do not get a stored record. UNDECIDED means that its transaction's marker is missing."""
 CONTROLLER = "00000000-"
 """The beginning of the name of the controller's directory."""
 MAGIC_AT = 16
@@ -96,7 +96,7 @@ class ReadOnlyFile:
 
 @dataclass(slots=True)
 class Corruption:
-    """The place where a chain of batches ends although the log went on there."""
+    """A place where a segment's valid batches end too early."""
 
     segment: str
     at: int
@@ -126,8 +126,8 @@ class PartitionFiles:
     @property
     def name(self) -> str:
         """The partition's name, also for what was cut off its log (`storage/cut_off_segments.py`)."""
-        above = os.path.dirname(self.directory)
-        directory = above if LogLayout(above).remains == self.directory else self.directory
+        parent_directory = os.path.dirname(self.directory)
+        directory = parent_directory if LogLayout(parent_directory).remains == self.directory else self.directory
         name = os.path.basename(directory)
         if not is_cut(directory):
             return name
@@ -154,7 +154,7 @@ class PartitionFiles:
         quarantined = os.path.exists(layout.quarantine)
         journal = journal or _read_journal(layout.parent)
         journaled = journal.entries(layout.group, layout, lambda path: Path(path).read_bytes())
-        return cls(directory, generation, start, bases, _durable(layout, generation), quarantined, journaled)
+        return cls(directory, generation, start, bases, _synced_position(layout, generation), quarantined, journaled)
 
     def cut_off(self) -> PartitionFiles | None:
         """The segments that an unfinished repair has cut off this log, if any."""
@@ -173,33 +173,36 @@ class PartitionFiles:
         Afterwards `end` and `corruptions` are set."""
         self.end, self.corruptions = self.start.position, []
         self.needs_replay = False
-        bases = self._needed(first)
+        bases = self._segments_from(first)
         for number, base in enumerate(bases):
-            file = ReadOnlyFile(self.path(base))
-            try:
-                following = bases[number + 1] if number + 1 < len(bases) else None
-                entries = self.journaled.segments.get(self.path(base), [])
-                found: tuple[int, Position] | None = (0, base)
-                while found is not None:
-                    at, self.end = found
-                    for last in _readable_batches(file, at, self.end, check):
-                        yield file, last
-                        at, self.end = last.at + last.header.size, last.end
-                    if (
-                        entries and entries[-1][0].end > self.end
-                    ):  # not sooner: a running node may have compacted the segment since
-                        file.overlay(entries)
-                        entries = []
-                        found = at, self.end
-                        self.needs_replay = True
-                    elif self._check_segment_end(base, following, at):
-                        found = _behind(file, at, self.end, following or self.durable or self.end)
-                    else:
-                        found = None
-            finally:
-                file.close()
+            following = bases[number + 1] if number + 1 < len(bases) else None
+            with closing(ReadOnlyFile(self.path(base))) as file:
+                for batch in self._segment_batches(file, base, following, check):
+                    yield file, batch
 
-    def _needed(self, first: Offset) -> list[Position]:
+    def _segment_batches(
+        self, file: ReadOnlyFile, base: Position, following: Position | None, check: bool
+    ) -> Iterator[FoundBatch]:
+        """Yield one segment's batches. Where they end early, continue in the journal, or after the corrupt bytes."""
+        entries = self.journaled.segments.get(self.path(base), [])
+        resume_at: tuple[int, Position] | None = (0, base)
+        while resume_at is not None:
+            at, self.end = resume_at
+            for batch in _readable_batches(file, at, self.end, check):
+                yield batch
+                at, self.end = batch.at + batch.header.size, batch.end
+            # The journal is applied only now, because a running node may have compacted the segment since.
+            if entries and entries[-1][0].end > self.end:
+                file.overlay(entries)
+                entries = []
+                resume_at = at, self.end
+                self.needs_replay = True
+            elif self._check_segment_end(base, following, at):
+                resume_at = _next_intact_batch(file, at, self.end, following or self.durable or self.end)
+            else:
+                resume_at = None
+
+    def _segments_from(self, first: Offset) -> list[Position]:
         later = [number for number, base in enumerate(self.bases) if base.offset <= first]
         return self.bases[later[-1] if later else 0 :]
 
@@ -222,7 +225,7 @@ def _readable_batches(file: ReadOnlyFile, at: int, position: Position, check: bo
         yield from walk(file, at, position, file.size(), check=check)
 
 
-def _behind(file: ReadOnlyFile, at: int, end: Position, goal: Position) -> tuple[int, Position] | None:
+def _next_intact_batch(file: ReadOnlyFile, at: int, end: Position, goal: Position) -> tuple[int, Position] | None:
     """Find the next intact batch after the corrupt one at `at`.
     It has to begin between the chain's `end` and `goal`."""
     for candidate in _possible_batches(file, at):
@@ -267,7 +270,7 @@ def journal_notice(found: Iterable[PartitionFiles]) -> str:
     )
 
 
-def _durable(layout: LogLayout, generation: int) -> Position | None:
+def _synced_position(layout: LogLayout, generation: int) -> Position | None:
     positions = [START]
     if os.path.basename(layout.directory) == os.path.basename(layout.remains):  # a repair has cut these segments off
         with suppress(FileNotFoundError, DecodeError, UnsafePath):
@@ -308,19 +311,19 @@ def find_partitions(directory: str) -> list[PartitionFiles]:
     return [PartitionFiles.open(path, journal) for path in found]
 
 
-def _whole_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
+def _intact_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch]]:
     """The complete batches from offset `first` on, followed by those that an unfinished repair has truncated."""
     yield from (each for each in files.batches(check=True, first=first) if each[1].end.offset > first)
     kept = files.cut_off()
     if kept is not None:
-        yield from _whole_batches(kept, max(first, files.end.offset))
+        yield from _intact_batches(kept, max(first, files.end.offset))
 
 
 def classified_batches(files: PartitionFiles, first: int) -> Iterator[tuple[ReadOnlyFile, FoundBatch, str]]:
-    """The batches with records from `first` on, each with what keeps consumers from it:
-    ABORTED, UNDECIDED or nothing."""
+    """Yield each data batch from offset `first` on, with its state: ABORTED, UNDECIDED, or empty if consumers get
+    it."""
     ends: _TransactionEnds | None = None
-    for file, batch in _whole_batches(files, first):
+    for file, batch in _intact_batches(files, first):
         header, state = batch.header, ""
         if header.is_control:
             continue
@@ -339,7 +342,7 @@ class _TransactionEnds:
         self._gaps: list[int] = []
         """The first offset of each range that corruption has made unreadable."""
         reached = first
-        for file, batch in _whole_batches(files, first):
+        for file, batch in _intact_batches(files, first):
             if batch.header.base_offset > reached:
                 self._gaps.append(reached)
             reached = batch.end.offset
@@ -348,8 +351,10 @@ class _TransactionEnds:
                 self._ends.setdefault(batch.header.producer_id, []).append((batch.header.base_offset, committed))
 
     def state(self, producer_id: int, offset: int) -> str:
-        """ABORTED, UNDECIDED or nothing for a producer's batch.
-        A marker behind a gap may be that of a later transaction."""
+        """Return ABORTED or UNDECIDED for a producer's batch, or an empty string if it is committed.
+
+        A marker after a gap decides nothing, because it may belong to a later transaction.
+        """
         own = self._ends.get(producer_id, [])
         after = bisect_left(own, (offset, False))
         if after == len(own):
@@ -361,8 +366,7 @@ class _TransactionEnds:
 
 
 def classified_records(files: PartitionFiles, first: int) -> Iterator[tuple[Record, str]]:
-    """The records from offset `first` on, each with what keeps consumers from it:
-    DELETED, ABORTED, UNDECIDED or nothing."""
+    """Yield each record from offset `first` on, with its state: DELETED, or that of its batch."""
     for file, batch, state in classified_batches(files, first):
         for record in read_records(batch_bytes(file, batch)):
             if record.offset >= first:

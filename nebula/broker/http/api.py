@@ -51,7 +51,7 @@ class ConsoleSource(Protocol):
         """Perform an action, or preview what it would change."""
 
 
-class Leaf(Resource):
+class JsonResource(Resource):
     """An API resource that always responds with JSON, also on errors."""
 
     isLeaf = True
@@ -63,50 +63,50 @@ class Leaf(Resource):
 
     def reader(self, request: Request) -> object:
         """Identify the user of a request."""
-        return self.console().reader(*who(request))
+        return self.console().reader(*credentials_of(request))
 
     def reply(self, request: Request, answer: Callable[[object], Awaitable[object]]) -> int:
         """Send the result of `answer` once it is known, unless the client has disconnected."""
-        gone: list[Failure] = []
-        request.notifyFinish().addErrback(gone.append)
+        disconnected: list[Failure] = []
+        request.notifyFinish().addErrback(disconnected.append)
 
-        async def outcome() -> None:
+        async def respond() -> None:
             try:
                 status, body = 200, encoded(await answer(self.reader(request)))
             except Exception as error:
-                status, body = self.failed(error, request)
-            if not gone:
+                status, body = self.error_response(error, request)
+            if not disconnected:
                 send(request, status, body)
 
-        Deferred.fromCoroutine(outcome())
+        Deferred.fromCoroutine(respond())
         return NOT_DONE_YET
 
-    def failed(self, error: Any, request: Request) -> tuple[int, bytes]:
+    def error_response(self, error: Any, request: Request) -> tuple[int, bytes]:
         """Build the API's error response.
         The details of an unexpected error go to the node's log, not into the response."""
         status = getattr(error, "status", 500)
         code = "NEB-0000"
         text = "The request failed with an internal error."
-        todo = "Read the node's log."
+        remedy = "Read the node's log."
         if status == 500:
             self.log.failure("{uri} failed", uri=request.path)
         else:
-            code, text, todo = error.code, str(error), error.remedy
+            code, text, remedy = error.code, str(error), error.remedy
         if status == 401:
             request.setHeader(b"www-authenticate", CHALLENGE)
-        return status, encoded({"error": {"code": code, "text": text, "todo": todo or None}})
+        return status, encoded({"error": {"code": code, "text": text, "todo": remedy or None}})
 
 
-class ApiResource(Leaf):
-    """Everything that is read once."""
+class ApiResource(JsonResource):
+    """Serves the paths that have a single JSON response."""
 
     def render_GET(self, request: Request) -> int:
         path = [part.decode("utf-8", "replace") for part in [*(request.prepath or ())[1:], *(request.postpath or ())]]
-        return self.reply(request, lambda reader: self.console().answer(path, queried(request), reader))
+        return self.reply(request, lambda reader: self.console().answer(path, query_of(request), reader))
 
 
-class EventsLeaf(Leaf):
-    """/api/events."""
+class ConsoleEventsResource(JsonResource):
+    """Serves /api/events, a stream of server-sent events."""
 
     def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
         super().__init__(console)
@@ -123,15 +123,15 @@ class EventsLeaf(Leaf):
             return NOT_DONE_YET
         try:
             after = (request.getHeader(b"last-event-id") or b"").decode("latin-1")
-            begin = self.console().follow(queried(request), after, self.reader(request))
+            begin = self.console().follow(query_of(request), after, self.reader(request))
         except Exception as error:
-            send(request, *self.failed(error, request))
+            send(request, *self.error_response(error, request))
             return NOT_DONE_YET
         stream = self.streams.open(request, b"events of all nodes")
         if stream is None:
             return NOT_DONE_YET
 
-        def tell(name: str, event_id: str, data: Mapping[str, object]) -> None:
+        def send_event(name: str, event_id: str, data: Mapping[str, object]) -> None:
             try:
                 self.reader(request)
             except NebulaError:  # the user was removed, or has another password
@@ -139,14 +139,14 @@ class EventsLeaf(Leaf):
             else:
                 stream.send(message(data, event_id, "" if name == "event" else name))
 
-        stream.stop = begin(tell)
+        stream.stop = begin(send_event)
         return NOT_DONE_YET
 
     def close(self) -> None:
         self.streams.close()
 
 
-async def following(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
+async def next_line(lines: AsyncIterator[SearchLine]) -> SearchLine | None:
     """The next line; None if there is none. `anext` with a default cannot wait for a Deferred."""
     try:
         return await anext(lines)
@@ -160,80 +160,80 @@ class PacedSender:
 
     def __init__(self, request: Request) -> None:
         self._request = request
-        self._room: Deferred[None] | None = None
+        self._writable: Deferred[None] | None = None
         """Fires when the socket is writable again; None while it is writable."""
-        self._gone = False
-        request.notifyFinish().addErrback(lambda _gone: self.stopProducing())
+        self._disconnected = False
+        request.notifyFinish().addErrback(lambda _disconnected: self.stopProducing())
 
     def pauseProducing(self) -> None:
-        if self._room is None and not self._gone:
-            self._room = Deferred()
+        if self._writable is None and not self._disconnected:
+            self._writable = Deferred()
 
     def resumeProducing(self) -> None:
         """Wake the sender: the socket is writable again, or the client has disconnected."""
-        room, self._room = self._room, None
-        if room is not None:
-            room.callback(None)
+        writable, self._writable = self._writable, None
+        if writable is not None:
+            writable.callback(None)
 
     def stopProducing(self) -> None:
-        self._gone = True
+        self._disconnected = True
         self.resumeProducing()
 
 
-class SentLines(PacedSender):
+class LineSender(PacedSender):
     """Sends the lines of a search as they come, no quicker than the client reads."""
 
     def __init__(self, request: Request, lines: AsyncIterator[SearchLine]) -> None:
         super().__init__(request)
         self._lines = lines
 
-    async def send(self, first: SearchLine | None, form: Callable[[SearchLine], bytes]) -> None:
-        """Send all lines. `form` encodes each of them."""
+    async def send(self, first: SearchLine | None, encode_line: Callable[[SearchLine], bytes]) -> None:
+        """Send all lines. `encode_line` encodes each of them."""
         self._request.registerProducer(self, True)
         line = first
-        while line is not None and not self._gone:
-            if chunk := form(line):
+        while line is not None and not self._disconnected:
+            if chunk := encode_line(line):
                 self._request.write(chunk)
-            if self._room is not None:
-                await self._room
-            line = await following(self._lines)
-        if not self._gone:
+            if self._writable is not None:
+                await self._writable
+            line = await next_line(self._lines)
+        if not self._disconnected:
             self._request.unregisterProducer()
             self._request.finish()
 
 
-class RecordsLeaf(Leaf):
-    """/api/records."""
+class SearchResource(JsonResource):
+    """Serves /api/records, which searches a topic."""
 
     def render_GET(self, request: Request) -> int:
         """Begin a search. Errors that come before its first line have a status."""
 
         async def search() -> None:
-            query = queried(request)
-            gone: list[Failure] = []
-            request.notifyFinish().addErrback(gone.append)
+            query = query_of(request)
+            disconnected: list[Failure] = []
+            request.notifyFinish().addErrback(disconnected.append)
             lines = None
             try:
                 lines = self.console().records(query, self.reader(request))
-                first = await following(lines)
+                first = await next_line(lines)
             except Exception as error:
-                if not gone:
-                    send(request, *self.failed(error, request))
+                if not disconnected:
+                    send(request, *self.error_response(error, request))
                 return
-            ending, kind, written = form_of(query.get("download", [""])[-1])
-            request.setHeader(b"content-type", kind)
+            extension, content_type, format_line = form_of(query.get("download", [""])[-1])
+            request.setHeader(b"content-type", content_type)
             request.setHeader(b"cache-control", b"no-store")
-            if ending:
+            if extension:
                 name = "".join(char for char in query["topic"][-1] if char.isalnum() or char in "._-")
-                request.setHeader(b"content-disposition", f'attachment; filename="{name}.{ending}"'.encode())
+                request.setHeader(b"content-disposition", f'attachment; filename="{name}.{extension}"'.encode())
 
-            def form(line: SearchLine) -> bytes:
+            def encode_line(line: SearchLine) -> bytes:
                 self.reader(request)
-                return written(line)
+                return format_line(line)
 
             try:
-                if not gone:
-                    await SentLines(request, lines).send(first, form)
+                if not disconnected:
+                    await LineSender(request, lines).send(first, encode_line)
             except NebulaError:  # the user was removed, or has another password; or a download would lack records
                 if request.channel is not None:
                     request.channel.forceAbortClient()
@@ -255,27 +255,26 @@ class ForeignRequest(NebulaError):
     )
 
 
-class ActionsLeaf(Leaf):
-    """/api/actions: all changes."""
+class ActionsResource(JsonResource):
+    """Serves /api/actions, which changes the cluster."""
 
     def getChild(self, path: bytes, request: Request) -> Resource:
         """The last segment of the path names the action."""
         return self
 
     def render_POST(self, request: Request) -> int:
-        """Carry it out. No foreign web page can send such a request:
-        browsers ask the node before they send these headers."""
+        """Perform an action. The required headers prevent cross-site requests, because they need a CORS preflight."""
         name = (request.postpath or [b""])[0].decode("utf-8", "replace")
 
         async def act(reader: object) -> object:
-            kind = (request.getHeader(b"content-type") or b"").partition(b";")[0].strip().lower()
+            content_type = (request.getHeader(b"content-type") or b"").partition(b";")[0].strip().lower()
             origin, host = request.getHeader(b"origin"), request.getHeader(b"host")
             foreign = origin is not None and urlsplit(origin).netloc != (host or b"")
-            if kind != b"application/json" or request.getHeader(b"x-nebula-console") is None or foreign:
+            if content_type != b"application/json" or request.getHeader(b"x-nebula-console") is None or foreign:
                 raise ForeignRequest("This request does not come from the console.")
             try:
                 body = json.load(cast(IO[bytes], request.content))
-                # Python reads NaN, endless numbers and halves of characters, which JSON in UTF-8 does not have.
+                # Python reads NaN, infinity and lone surrogates, which JSON in UTF-8 does not have.
                 json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
             except (ValueError, RecursionError):
                 body = None
@@ -285,19 +284,19 @@ class ActionsLeaf(Leaf):
 
 
 class Api(Resource):
-    """Everything below /api."""
+    """The root resource of /api."""
 
     def __init__(self, console: Callable[[], ConsoleSource], reactor: IReactorTime) -> None:
         super().__init__()
-        self._answers = ApiResource(console)
-        self._follow = EventsLeaf(console, reactor)
-        self.putChild(b"events", self._follow)
-        self.putChild(b"records", RecordsLeaf(console))
-        self.putChild(b"actions", ActionsLeaf(console))
+        self._reports = ApiResource(console)
+        self._events = ConsoleEventsResource(console, reactor)
+        self.putChild(b"events", self._events)
+        self.putChild(b"records", SearchResource(console))
+        self.putChild(b"actions", ActionsResource(console))
 
     def getChild(self, path: bytes, request: Request) -> Resource:
         """The resource for every path that has none of its own."""
-        return self._answers if path or request.postpath else self
+        return self._reports if path or request.postpath else self
 
     def render_GET(self, request: Request) -> int:
         """List the paths below /api."""
@@ -307,7 +306,7 @@ class Api(Resource):
 
     def close(self) -> None:
         """Close the open streams."""
-        self._follow.close()
+        self._events.close()
 
 
 def send(request: Request, status: int, body: bytes) -> None:
@@ -319,12 +318,12 @@ def send(request: Request, status: int, body: bytes) -> None:
     request.finish()
 
 
-def who(request: Request) -> tuple[str, str]:
+def credentials_of(request: Request) -> tuple[str, str]:
     """Return the request's Authorization header and client address."""
     header = (request.getHeader(b"authorization") or b"").decode("latin-1")
     return header, str(getattr(request.getClientAddress(), "host", ""))
 
 
-def queried(request: Request) -> dict[str, list[str]]:
+def query_of(request: Request) -> dict[str, list[str]]:
     """The parameters in the URL."""
     return parse_query(request.uri)

@@ -19,7 +19,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from nebula.addresses import is_address, is_loopback
-from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, send, who
+from nebula.broker.http.api import CHALLENGE, Api, ConsoleSource, PacedSender, credentials_of, send
 from nebula.broker.http.connections import MAX_CONNECTIONS, BoundedConnections
 from nebula.broker.http.console.static import mount
 from nebula.broker.http.downloads import encoded
@@ -153,7 +153,7 @@ class SmallRequest(Request):
             return send(self, 413, TOO_LARGE)
         if channel.transport.factory.overloaded and self.path not in OPEN:
             return self._answer_overloaded()
-        proof = site.prove(*who(self)) if self.path not in OPEN and not site.sends_on(self) else None
+        proof = site.prove(*credentials_of(self)) if self.path not in OPEN and not site.sends_on(self) else None
         if proof is None:
             super().process()
             return
@@ -218,7 +218,7 @@ class QuietSite(Site):
         :raises NebulaError: they are invalid, or lack an ACL.
         """
         if request.path not in OPEN and not is_loopback(getattr(request.getHost(), "host", "")):
-            self.check(*who(request), [*(request.prepath or ()), *(request.postpath or ()), b""][0] in WHOLE)
+            self.check(*credentials_of(request), [*(request.prepath or ()), *(request.postpath or ()), b""][0] in WHOLE)
 
     def getResourceFor(self, request: Request) -> Any:
         """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
@@ -412,7 +412,7 @@ class PacedResponse(PacedSender):
     async def send(self, reply: HttpReply) -> None:
         request, body = self._request, reply.body
         usual = {"content-type": reply.kind, "cache-control": "no-store", "x-content-type-options": "nosniff"}
-        if not self._gone:
+        if not self._disconnected:
             request.setResponseCode(reply.status)
             for name, value in {**usual, **reply.headers}.items():
                 request.setHeader(name, value)
@@ -430,27 +430,27 @@ class PacedResponse(PacedSender):
             try:
                 async for piece in body:
                     await self._write(piece)
-                    if self._gone or request.method == b"HEAD":
+                    if self._disconnected or request.method == b"HEAD":
                         break
             finally:
                 await body.aclose()
-        if not self._gone:
+        if not self._disconnected:
             request.unregisterProducer()
             request.finish()
 
     async def _write(self, data: bytes) -> None:
         for at in range(0, max(1, len(data)), BYTES_PER_WRITE):
-            if not self._gone:
+            if not self._disconnected:
                 self._request.write(data[at : at + BYTES_PER_WRITE])
-            if self._room is not None:
+            if self._writable is not None:
                 timer = self._reactor.callLater(STALLED_S, self.cut)
-                await self._room
+                await self._writable
                 if timer.active():
                     timer.cancel()
 
     def cut(self) -> None:
         """End the connection at once."""
-        if not self._gone and self._request.channel is not None:
+        if not self._disconnected and self._request.channel is not None:
             self._request.channel.forceAbortClient()
         self.stopProducing()
 
@@ -490,7 +490,7 @@ class RestLeaf(Resource):
             parse_query(request.uri, "surrogateescape"),
             {name: value.decode("latin-1") for name, value in raw_headers},
             b"",
-            who(request),
+            credentials_of(request),
             raw_headers,
             site.allows_origin(request),
         )

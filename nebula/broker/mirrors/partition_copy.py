@@ -37,7 +37,7 @@ from nebula.cluster.topics import Topic
 from nebula.levels import CHECKED_MIRRORS
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, Position
 from nebula.records.batch import HEADER_SIZE, HORIZON, Header, read_header
-from nebula.records.compaction import WIDEST, filler_batch, with_later_horizon
+from nebula.records.compaction import MAX_FILLER_OFFSETS, filler_batch, with_later_horizon
 from nebula.records.entries import follow_entry
 
 BATCH_UNITS, BYTES_PER_UNIT, RECORD_UNITS = 10, 2000, 5
@@ -323,10 +323,10 @@ class PartitionCopy:
             raise NotLeading(f"the leader or the config of {self.tp} has changed")
 
     def _fill(self, end: Offset) -> None:
-        if not 0 <= end - self._end <= MAX_FILLERS * WIDEST:
+        if not 0 <= end - self._end <= MAX_FILLERS * MAX_FILLER_OFFSETS:
             raise InvalidBatch(f"the source's batch at offset {end} cannot follow offset {self._end}")
         while self._end < end:
-            gap = bytearray(filler_batch(self._end, min(self._end + WIDEST, end), 0))
+            gap = bytearray(filler_batch(self._end, min(self._end + MAX_FILLER_OFFSETS, end), 0))
             self._append(gap, read_header(gap))
 
     def _append(self, batch: bytearray, header: Header, release: Callable[[], None] = lambda: None) -> None:

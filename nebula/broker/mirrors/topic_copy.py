@@ -307,7 +307,7 @@ class TopicCopy:
         configs = copied.own | {MIRROR: f"{self._name}/{source.id.hex()}"}
         topic = self._cluster.topic(name)
         if topic is None:
-            await self._topics.create(self._topics.plan(name, len(source.leaders), configs=configs, load=load))
+            await self._topics.create(self._topics.plan(name, len(source.leaders), configs=configs, leader_counts=load))
         else:
             if mirror_origin(topic.own)[0] != self._name:
                 await self._check_adoptable(topic, source, described)

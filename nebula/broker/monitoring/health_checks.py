@@ -33,7 +33,7 @@ from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
-from nebula.broker.trust.own_certificates import SOON, OwnCertificates, name_of
+from nebula.broker.trust.own_certificates import EXPIRY_WARNING_PERIOD, OwnCertificates, name_of
 from nebula.errors.words import ABORT_TRANSACTION, MAKE_DISK_SPACE, format_count, format_duration
 from nebula.model import NodeName, Offset, TopicPartition
 from nebula.records.letters import resend_group
@@ -234,7 +234,7 @@ class HealthChecks:
         now = self._now()
         for own in self._certificates():
             for certificate, end in own.ends.items():
-                if end - now < SOON:
+                if end - now < EXPIRY_WARNING_PERIOD:
                     left, day = format_duration(abs((end - now).total_seconds())), f"{end:%Y-%m-%d %H:%M} UTC"
                     how = (
                         f"expired {left} ago, at {day}, so clients reject it"

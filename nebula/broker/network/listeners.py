@@ -297,7 +297,7 @@ class Listeners:
         return self.advertised[number] if number < len(self.advertised) else local
 
     def _warn(self) -> None:
-        for path in [path for each in self.own_certificates for path in each.files.open_to_all()]:
+        for path in [path for each in self.own_certificates for path in each.files.world_readable_secrets()]:
             self.log.warn(
                 "any user of this machine can read the private key in {path}, and impersonate this node. Run: "
                 "chmod 600 {quoted}",

@@ -165,11 +165,11 @@ class ClientTrust:
             extraCertChain=[X509.from_cryptography(each) for each in self._chain],
         )
         options.requireCertificate = False  # a client without one authenticates by SASL
-        options.getContext().set_alpn_select_callback(spoken)
+        options.getContext().set_alpn_select_callback(select_alpn_protocol)
         return now + RENEWED_AFTER, options
 
 
-def spoken(_connection: Connection, offered: Sequence[bytes]) -> Any:
+def select_alpn_protocol(_connection: Connection, offered: Sequence[bytes]) -> Any:
     """Select the protocol by ALPN (RFC 7301), which browsers use.
     Twisted's own callback closes the connection if none matches."""
     return HTTP if HTTP in offered else NO_OVERLAPPING_PROTOCOLS

@@ -20,14 +20,14 @@ from twisted.python.filepath import FilePath
 from zope.interface import implementer
 
 from nebula.broker.trust.certificate_files import Contents, UnusableFile, read_file
-from nebula.broker.trust.client_trust import spoken
+from nebula.broker.trust.client_trust import select_alpn_protocol
 from nebula.broker.trust.node_trust import Now, utc_now
 from nebula.broker.trust.watched_files import WatchedFiles
 from nebula.text_files import first_line, is_public
 
-ENDINGS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")
+EXTENSIONS = (".pem", ".crt", ".cer", ".der", ".key", ".p7b", ".p12", ".pfx")
 """The extensions of the files that are read from a certificate directory."""
-SOON = timedelta(days=14)
+EXPIRY_WARNING_PERIOD = timedelta(days=14)
 """How long before a certificate expires warnings begin."""
 
 
@@ -36,7 +36,7 @@ class CertificateFiles(NamedTuple):
 
     paths: tuple[str, ...] = ()
     directory: str = ""
-    """Beside `paths`: all files below it with one of ENDINGS."""
+    """A directory whose files are read too, if they have one of the EXTENSIONS."""
     password_file: str = ""
     """The file with the passphrase of encrypted keys."""
     method: str = ""
@@ -44,20 +44,20 @@ class CertificateFiles(NamedTuple):
     dh_parameters: str = ""
 
     def all(self) -> list[str]:
-        """Every file that counts, in an order that does not change."""
+        """Return the paths of all these files, in a stable order."""
         found = list(self.paths)
         for folder, _folders, names in os.walk(self.directory) if self.directory else ():
-            found += [os.path.join(folder, name) for name in names if name.lower().endswith(ENDINGS)]
-        return sorted(found) + [self.password_file] * bool(self.password_file)
+            found += [os.path.join(folder, name) for name in names if name.lower().endswith(EXTENSIONS)]
+        return sorted(found) + ([self.password_file] if self.password_file else [])
 
-    def open_to_all(self) -> list[str]:
+    def world_readable_secrets(self) -> list[str]:
         """The world-readable files that contain a private key or a passphrase."""
         readable = filter(is_public, self.all())
         return [path for path in readable if path == self.password_file or _holds_key(path)]
 
 
-class _Shown(NamedTuple):
-    """One certificate with its key, and what leads from it to an authority that clients know."""
+class _CertifiedKey(NamedTuple):
+    """A certificate with its private key and its intermediate certificates."""
 
     certificate: x509.Certificate
     key: Any
@@ -77,7 +77,7 @@ class _Shown(NamedTuple):
 
 @implementer(IOpenSSLServerConnectionCreator)
 class OwnCertificates:
-    """Shows the certificate that fits the name, or else the address, by which a client connects."""
+    """Presents the certificate that matches the server name (SNI), or else the address, that a client connects to."""
 
     log = Logger()
 
@@ -87,14 +87,14 @@ class OwnCertificates:
         self.location = files.directory or " and ".join(dict.fromkeys(files.paths))
         """A description of the files, for messages."""
         self._now = now
-        self._shown: dict[str, _Shown] = {}
+        self._presented: dict[str, _CertifiedKey] = {}
         """The certificates in use, by host name; "" is the default one."""
         self._retry_at: datetime | None = None
         """When to read files again that were refused for their dates."""
         self._watched = WatchedFiles(self.location, files.all, self._read, seconds)
 
     def tick(self) -> None:
-        """Take the files' new contents, if they have changed."""
+        """Reload the files if they have changed."""
         if self._retry_at is not None and self._now() > self._retry_at:
             self._retry_at = None
             self._watched.forget()
@@ -105,49 +105,49 @@ class OwnCertificates:
         return all(end.timestamp() * 1000 < now_ms for end in self.ends.values())
 
     def serverConnectionForTLS(self, protocol: Any) -> SSL.Connection:
-        """The node's side of one connection."""
+        """Create the server side of a TLS connection."""
         self.tick()
-        here = getattr(protocol.transport.getHost(), "host", "")
-        return self._by_name.get(here, self._default).serverConnectionForTLS(protocol)
+        local_address = getattr(protocol.transport.getHost(), "host", "")
+        return self._by_name.get(local_address, self._default).serverConnectionForTLS(protocol)
 
     def _read(self) -> None:
-        found, problems = self._found()
+        found, problems = self._load_pairs()
         if not found:
             raise UnusableFile("; ".join(problems))
         now = self._now()
         found.sort(key=lambda each: (each.is_valid(now), each.certificate.not_valid_after_utc))
         by_name = {name: each for each in found for name in names_of(each.certificate)}
-        shown = {**by_name, "": found[-1]}
-        self._refuse_invalid_replacement(shown, now)
+        presented = {**by_name, "": found[-1]}
+        self._refuse_invalid_replacement(presented, now)
         used = {id(each): each for each in (*by_name.values(), found[-1])}
         options = {number: self._options_of(each) for number, each in used.items()}
         self._by_name = {name: options[id(each)] for name, each in by_name.items()}
         self._default = options[id(found[-1])]
-        self._shown = shown
+        self._presented = presented
         self.certificates = [each.certificate for each in used.values()]
         self.ends = {each.certificate: each.not_after for each in used.values()}
         """The effective expiry of each certificate, which may be that of an earlier-expiring one in its chain."""
         self.end = min(self.ends.values())
-        for text in (*problems, *filter(None, (_untimely(each, now) for each in self.certificates))):
+        for text in (*problems, *filter(None, (_validity_warning(each, now) for each in self.certificates))):
             self.log.warn("certificates of {files}: {text}", files=self.location, text=text)
 
-    def _refuse_invalid_replacement(self, shown: dict[str, _Shown], now: datetime) -> None:
+    def _refuse_invalid_replacement(self, presented: dict[str, _CertifiedKey], now: datetime) -> None:
         """:raises UnusableFile: a valid certificate would be replaced by one that has expired or is not valid yet."""
-        for name, new in shown.items():
-            old = self._shown.get(name)
+        for name, new in presented.items():
+            old = self._presented.get(name)
             if old is not None and old.is_valid(now) and not new.is_valid(now):
                 early = now < new.not_before
                 self._retry_at = min(new.not_before, old.not_after) if early else old.not_after
                 problem = f"is not valid before {new.not_before}" if early else f"expired at {new.not_after}"
                 raise UnusableFile(f"the certificate for {name_of(new.certificate)}, or one in its chain, {problem}")
 
-    def _found(self) -> tuple[list[_Shown], list[str]]:
+    def _load_pairs(self) -> tuple[list[_CertifiedKey], list[str]]:
         """Each key with its certificate, and the problems found in the files."""
         password: bytes | None = None
         if self.files.password_file:
             with open(self.files.password_file, "rb") as file:
                 password = first_line(file).encode()
-        every, problems = Contents([], []), []
+        combined, problems = Contents([], []), []
         for path in dict.fromkeys(self.files.all()):
             if path != self.files.password_file:
                 try:
@@ -155,37 +155,37 @@ class OwnCertificates:
                 except UnusableFile as error:
                     problems.append(f"{path}: {error}")
                 else:
-                    every.certificates.extend(contents.certificates)
-                    every.keys.extend(contents.keys)
-        found = [_Shown(each, key, _chain(each, every.certificates)) for key, each in _pairs(every)]
-        return found, problems if found or problems else [_why_no_pair(every, self.location)]
+                    combined.certificates.extend(contents.certificates)
+                    combined.keys.extend(contents.keys)
+        found = [_CertifiedKey(each, key, _chain(each, combined.certificates)) for key, each in _pairs(combined)]
+        return found, problems if found or problems else [_explain_missing_pair(combined, self.location)]
 
-    def _options_of(self, shown: _Shown) -> CertificateOptions:
+    def _options_of(self, presented: _CertifiedKey) -> CertificateOptions:
         more: dict[str, Any] = {"method": getattr(SSL, self.files.method)} if self.files.method else {}
         if self.files.dh_parameters:
             more["dhParameters"] = DiffieHellmanParameters.fromFile(FilePath(self.files.dh_parameters))
         options = CertificateOptions(
-            privateKey=PKey.from_cryptography_key(shown.key),
-            certificate=X509.from_cryptography(shown.certificate),
-            extraCertChain=[X509.from_cryptography(each) for each in shown.chain],
+            privateKey=PKey.from_cryptography_key(presented.key),
+            certificate=X509.from_cryptography(presented.certificate),
+            extraCertChain=[X509.from_cryptography(each) for each in presented.chain],
             contextForServerName=self._context_for,
             **more,
         )
-        options.getContext().set_alpn_select_callback(spoken)
+        options.getContext().set_alpn_select_callback(select_alpn_protocol)
         return options
 
     def _context_for(self, name: bytes | None) -> SSL.Context | None:
         """The TLS context for a requested server name (SNI); None keeps the one chosen by address."""
-        fitting = self._fitting((name or b"").decode("ascii", "replace"))
-        return fitting.getContext() if fitting is not None else None
+        matching = self._options_for_name((name or b"").decode("ascii", "replace"))
+        return matching.getContext() if matching is not None else None
 
-    def _fitting(self, name: str) -> CertificateOptions | None:
+    def _options_for_name(self, name: str) -> CertificateOptions | None:
         name = name.lower()
         return self._by_name.get(name) or self._by_name.get("*." + name.partition(".")[2])
 
     def is_for(self, host: str) -> bool:
         """Whether there is a certificate for this host name or address."""
-        return self._fitting(host) is not None
+        return self._options_for_name(host) is not None
 
 
 def names_of(certificate: x509.Certificate) -> list[str]:
@@ -216,7 +216,7 @@ def _fingerprint(public_key: Any) -> bytes:
     return public_key.public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
 
 
-def _why_no_pair(contents: Contents, location: str) -> str:
+def _explain_missing_pair(contents: Contents, location: str) -> str:
     if not contents.keys:
         return f"{location}: there is no private key"
     if not contents.certificates:
@@ -227,23 +227,23 @@ def _why_no_pair(contents: Contents, location: str) -> str:
 def _chain(certificate: x509.Certificate, others: list[x509.Certificate]) -> list[x509.Certificate]:
     """The intermediate certificates above `certificate`, without the self-signed root, which clients already have."""
     chain = [certificate]
-    while above := next((each for each in others if each not in chain and _has_signed(each, chain[-1])), None):
-        chain.append(above)
+    while signer := next((each for each in others if each not in chain and _has_signed(each, chain[-1])), None):
+        chain.append(signer)
     return chain[1:]
 
 
-def _has_signed(above: x509.Certificate, below: x509.Certificate) -> bool:
-    """Whether `above` signed `below`. A self-signed certificate is not an intermediate."""
-    if above.subject != below.issuer or above.subject == above.issuer:
+def _has_signed(signer: x509.Certificate, signed: x509.Certificate) -> bool:
+    """Whether `signer` signed `signed`. A self-signed certificate is not an intermediate."""
+    if signer.subject != signed.issuer or signer.subject == signer.issuer:
         return False
     try:
-        below.verify_directly_issued_by(above)
+        signed.verify_directly_issued_by(signer)
     except (ValueError, TypeError, InvalidSignature):
         return False
     return True
 
 
-def _untimely(certificate: x509.Certificate, now: datetime) -> str:
+def _validity_warning(certificate: x509.Certificate, now: datetime) -> str:
     """A warning if the certificate is not valid yet, has expired or expires soon; otherwise empty."""
     names = name_of(certificate)
     if now < certificate.not_valid_before_utc:
@@ -256,7 +256,7 @@ def _untimely(certificate: x509.Certificate, now: datetime) -> str:
             f"the certificate for {names} expired at {certificate.not_valid_after_utc}, so clients reject it. "
             "Replace the file"
         )
-    if certificate.not_valid_after_utc - now < SOON:
+    if certificate.not_valid_after_utc - now < EXPIRY_WARNING_PERIOD:
         return (
             f"the certificate for {names} expires at {certificate.not_valid_after_utc}. Replace the file; "
             "no restart is needed"

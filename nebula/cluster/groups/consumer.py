@@ -321,12 +321,12 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
     def begin(self, members: Iterable[ConsumerMember], epoch: int) -> None:
         """Start with the members of a group that used another protocol until now. They keep their partitions."""
         self.epoch = self.assignment_epoch = epoch
-        self._note_group()
+        self._mark_group_unsaved()
         self._journal.note(RecordName(KINDS.target))
         for member in members:
             self.roster.add(member)
-            self._grown(member.nbytes, member.client_host)
-            self._note(member.member_id, *KINDS.of_member)
+            self._account_memory(member.nbytes, member.client_host)
+            self._mark_unsaved(member.member_id, *KINDS.of_member)
             self._set_target(member.member_id, MemberTarget(member.assigned))
         self._wake_by(0.0)
 
@@ -352,7 +352,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         if self.patterns.get(pattern) == topics or all(member.pattern != pattern for member in self.roster):
             return
         self.patterns[pattern] = topics
-        self._note(pattern, RecordKind.PATTERN)
+        self._mark_unsaved(pattern, RecordKind.PATTERN)
         self._changed, self._seen_version = True, -1
         self._update_epoch(now)
         self._journal.write(lambda _failed: None)
@@ -361,7 +361,7 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         used = {member.pattern for member in self.roster} if self.patterns else set()
         for pattern in [pattern for pattern in self.patterns if pattern not in used]:
             del self.patterns[pattern]
-            self._note(pattern, RecordKind.PATTERN)
+            self._mark_unsaved(pattern, RecordKind.PATTERN)
 
     # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
 

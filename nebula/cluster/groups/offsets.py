@@ -107,7 +107,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def __init__(self, grown: Callable[[int], None]) -> None:
         super().__init__()
-        self._grown = grown
+        self._account_memory = grown
         self.in_flight: Counter[PartitionKey] = Counter()
         """Offsets that are being committed or deleted right now. Deleting a group or a topic must consider them too."""
 
@@ -124,9 +124,9 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def move(self, grown: Callable[[int], None]) -> None:
         """Transfer the offsets to another group, and report changes of their size to its `grown` from now on."""
-        self._grown(-self.nbytes)
-        self._grown = grown
-        self._grown(self.nbytes)
+        self._account_memory(-self.nbytes)
+        self._account_memory = grown
+        self._account_memory(self.nbytes)
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
         """The number of bytes by which `rows` would grow the group."""
@@ -134,7 +134,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
 
     def keep(self, rows: Mapping[PartitionKey, Committed]) -> None:
         """Keep offsets that were committed."""
-        self._grown(self.growth(rows))
+        self._account_memory(self.growth(rows))
         self.update(rows)
         if self.waiting:
             self._change_waiting(partial(self.waiting.replaced, rows))
@@ -147,18 +147,18 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         """A producer's transaction has ended: its offsets count, or are forgotten."""
         found: dict[PartitionKey, Committed] = {}
         self._change_waiting(lambda: found.update(self.waiting.end(producer_id, committed)))
-        self._grown(self.growth(found))
+        self._account_memory(self.growth(found))
         self.update(found)
 
     def _change_waiting(self, change: Callable[[], None]) -> None:
         before = self.waiting.nbytes
         change()
-        self._grown(self.waiting.nbytes - before)
+        self._account_memory(self.waiting.nbytes - before)
 
     def drop(self, partitions: Iterable[PartitionKey]) -> None:
         """Forget offsets that were deleted from the log."""
         for tp in partitions:
-            self._grown(-size_of(self.pop(tp, None)))
+            self._account_memory(-size_of(self.pop(tp, None)))
             if tp in self.waiting:
                 self._change_waiting(partial(self.waiting.forget, tp))
 
@@ -185,19 +185,19 @@ class OffsetsOwner(ABC):
         self.nbytes = 0
         """Roughly how many bytes of memory its members and offsets take."""
         self._on_growth = grown
-        self.offsets = GroupOffsets(self._grown)
+        self.offsets = GroupOffsets(self._account_memory)
         self.since_ms = 0
         """Wall clock of its last record, 0 if it has none.
         If the group has no members, it has had none since then at least."""
 
-    def _grown(self, nbytes: int, client_host: str = "") -> None:
+    def _account_memory(self, nbytes: int, client_host: str = "") -> None:
         self.nbytes += nbytes
         self._on_growth(nbytes, client_host)
 
     def inherit(self, before: OffsetsOwner) -> None:
         """Take over the offsets of the group of the same name that this one replaces. Commits in flight continue."""
         self.offsets, self.since_ms = before.offsets, before.since_ms
-        self.offsets.move(self._grown)
+        self.offsets.move(self._account_memory)
 
     @property
     @abstractmethod

@@ -243,14 +243,14 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return found if found in ("Dead", "Empty") else "Stable"
 
     @property
-    def idle(self) -> bool:
+    def is_deletable(self) -> bool:
         """Whether the group has no members and no partitions, so that it may be deleted."""
-        return super().idle and not self.initialized
+        return super().is_deletable and not self.initialized
 
     @property
-    def unused(self) -> bool:
+    def is_inactive(self) -> bool:
         """Whether the group has no members, and none about to join."""
-        return super().unused and not self._initializing
+        return super().is_inactive and not self._initializing
 
     def subscribed(self) -> frozenset[str]:
         return frozenset().union(*{member.topics for member in self.roster})
@@ -386,7 +386,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         for (name, topic_id), more in numbers.items():
             before = self.initialized.get(topic_id, InitializedTopic(name, frozenset()))
             self.initialized[topic_id] = after = before._replace(partitions=before.partitions.union(more))
-            self._grown(PARTITION_BYTES * (len(after.partitions) - len(before.partitions)))
+            self._account_memory(PARTITION_BYTES * (len(after.partitions) - len(before.partitions)))
             self._note_initialized(changes_targets=True)
 
     @cached_property
@@ -407,7 +407,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             gone = self.initialized.pop(topic_id, None)
             if gone is not None:
                 self._complete_at = -1
-                self._grown(-PARTITION_BYTES * len(gone.partitions))
+                self._account_memory(-PARTITION_BYTES * len(gone.partitions))
                 self._note_initialized(
                     any(tp.topic_id == topic_id for target in self.target_assignment.values() for tp in target)
                 )
@@ -450,7 +450,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
                 topic = self.initialized[bytes(row["topic_id"])] = InitializedTopic(
                     row["name"], frozenset(row["partitions"])
                 )
-                self._grown(PARTITION_BYTES * len(topic.partitions))
+                self._account_memory(PARTITION_BYTES * len(topic.partitions))
             vars(self).pop("partitions", None)
         elif kind == ShareRecordKind.MEMBER_TARGET:
             self.restore_target(detail, frozenset(_partitions(body["assigned"])))

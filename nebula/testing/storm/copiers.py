@@ -29,7 +29,7 @@ from nebula.testing.storm.transactors import (
     insist,
     librdkafka_producer,
 )
-from nebula.testing.storm.world import World
+from nebula.testing.storm.world import StormContext
 
 SOURCE, PARTITIONS = "originals", 3
 MAX_BATCH_RECORDS, POLL_S = 200, 0.3
@@ -128,7 +128,7 @@ class StormCopies:
         self._writer = TaskWriting(bootstrap, SOURCE, RecordedTasks(), dice(SOURCE))
         self._copies = [Copying(kind, bootstrap, dice(f"{kind} copy")) for kind in kinds]
 
-    def begin(self, world: World) -> None:
+    def begin(self, world: StormContext) -> None:
         """Create the topics, and copy from now on."""
         for topic in (SOURCE, *(each.name for each in self._copies)):
             world.client.create_topic(topic, PARTITIONS, 3, world.topics.tier_configs, timeout=PATIENCE_S)
@@ -141,7 +141,7 @@ class StormCopies:
         self._writer.join(DELIVERY_S + 60)
         return [Violation("program hangs", self._writer.name, "it did not end")] if self._writer.is_alive() else []
 
-    def judge(self, world: World) -> list[Violation]:
+    def judge(self, world: StormContext) -> list[Violation]:
         """Write a last record to each partition, wait until each copy has committed it, and compare the topics."""
         ends = {
             partition: world.client.publish(SOURCE, b"last %d" % partition, b"", partition=partition)["offset"] + 1
@@ -171,7 +171,7 @@ class StormCopies:
         return found
 
 
-def _commits(world: World, ends: dict[int, int], copy: Copying) -> bool:
+def _commits(world: StormContext, ends: dict[int, int], copy: Copying) -> bool:
     """Wait until a copy has committed these offsets. False if it has not within `RESUME_S`."""
     began = time.monotonic()
 
@@ -186,6 +186,6 @@ def _commits(world: World, ends: dict[int, int], copy: Copying) -> bool:
     return True
 
 
-def _keys(world: World, topic: str) -> list[bytes]:
+def _keys(world: StormContext, topic: str) -> list[bytes]:
     with world.client.consume(topic, until_end=True, timeout=CALM_S) as records:
         return [record.key or b"" for record in records]

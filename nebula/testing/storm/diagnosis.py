@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from nebula.client import NebulaClient
 from nebula.model import NebulaError
 from nebula.testing.history.judge import Violation
-from nebula.testing.storm.world import PATIENCE_S, READY_S, World
+from nebula.testing.storm.world import OPERATION_TIMEOUT_S, READY_S, StormContext
 
 PROBE = "probe"
 """The name of the probe's topic, group and transactional ID."""
@@ -49,15 +49,15 @@ class Symptoms(NamedTuple):
     """Whether the node's `/readyz` fails, or does not respond."""
 
 
-def create_probe_topic(world: World) -> None:
+def create_probe_topic(world: StormContext) -> None:
     """Each node leads one of its partitions at first."""
-    world.client.create_topic(PROBE, len(world.cluster.names), 3, timeout=PATIENCE_S)
+    world.client.create_topic(PROBE, len(world.cluster.names), 3, timeout=OPERATION_TIMEOUT_S)
 
 
 class ClientProbe(Thread):
     """Does again and again what applications do, each time with new clients."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: StormContext) -> None:
         super().__init__(name=PROBE, daemon=True)
         self._world = world
         self.stop = Event()
@@ -102,7 +102,7 @@ class ClientProbe(Thread):
 class Diagnosis:
     """The checks of one fault. Enter it before the fault begins, which waits until the cluster works."""
 
-    def __init__(self, world: World, kind: str, names: Sequence[str], symptoms: Symptoms) -> None:
+    def __init__(self, world: StormContext, kind: str, names: Sequence[str], symptoms: Symptoms) -> None:
         self._world = world
         self._where = f"{kind} {' '.join(names)}"
         self._names = names
@@ -111,7 +111,7 @@ class Diagnosis:
         self._began = 0.0
 
     def __enter__(self) -> Diagnosis:
-        self._world.wait_whole_without("")
+        self._world.wait_for_other_nodes("")
         self._probe.start()
         if not self._probe.succeeds_after(time.monotonic(), READY_S):
             self._violation("no progress", f"before the fault: {self._probe.error}")
@@ -176,11 +176,11 @@ class Diagnosis:
                 capture_output=True,
                 text=True,
                 env=environ | {"XDG_CONFIG_HOME": cluster.directory},
-                timeout=PATIENCE_S,
+                timeout=OPERATION_TIMEOUT_S,
             )
             return list(json.loads(done.stdout))
         except subprocess.TimeoutExpired:
-            self._world.timeline.note(f"   doctor has not ended within {PATIENCE_S:g} s")
+            self._world.timeline.note(f"   doctor has not ended within {OPERATION_TIMEOUT_S:g} s")
         except ValueError:
             self._world.timeline.note(f"   doctor has failed: {' '.join(done.stderr.split())[-500:]}")
         return []
@@ -195,7 +195,7 @@ class Diagnosis:
 
     def _unready(self) -> str:
         try:
-            return " ".join(self._world.missing(self._names[0]).split())
+            return " ".join(self._world.unready_reasons(self._names[0]).split())
         except OSError as error:
             return f"it does not respond ({error})"
 

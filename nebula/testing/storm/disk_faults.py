@@ -15,7 +15,7 @@ from random import Random
 
 from nebula.broker.disk.offline import NotALog, PartitionFiles, find_partitions
 from nebula.testing.processes import ClusterFailed, eventually
-from nebula.testing.storm.world import READY_S, World
+from nebula.testing.storm.world import READY_S, StormContext
 
 FAILED = 5
 """The exit code of a node whose disk has failed (NEB-1301)."""
@@ -26,7 +26,7 @@ FLIPS = 3
 
 
 @contextmanager
-def slow(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def slow(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Let each sync take up to two seconds longer."""
     for name in names:
         world.cluster.tampering[name].order(wait_s=dice.choice((0.05, 0.3, 2.0)))
@@ -36,7 +36,7 @@ def slow(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def full(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def full(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Fill the nodes' disks."""
     for name in names:
         world.cluster.images[name].fill()
@@ -46,7 +46,7 @@ def full(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def failing_sync(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def failing_sync(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Let each sync fail, until the node ends because of that.
     If its disk can lose power, what was not synced is gone then."""
     for name in names:
@@ -62,7 +62,7 @@ def failing_sync(world: World, names: Sequence[str], _dice: Random) -> Iterator[
 
 
 @contextmanager
-def dead_disk(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def dead_disk(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Let every call of the file system fail, until the node ends because of that. What was not synced is gone."""
     for name in names:
         world.cluster.images[name].cut_power()
@@ -73,7 +73,7 @@ def dead_disk(world: World, names: Sequence[str], _dice: Random) -> Iterator[Non
         world.cluster.spawn(name)
 
 
-def _ends(world: World, name: str) -> None:
+def _ends(world: StormContext, name: str) -> None:
     """Wait for the end of a node whose disk has failed. It need not notice as long as it has nothing to write."""
     process = world.cluster.processes[name]
     try:
@@ -83,11 +83,11 @@ def _ends(world: World, name: str) -> None:
         world.cluster.kill(name)
     else:
         if code != FAILED:
-            world.exits.append(f"{name} exited with status {code} when its disk failed, instead of {FAILED}")
+            world.unexpected_exits.append(f"{name} exited with status {code} when its disk failed, instead of {FAILED}")
 
 
 @contextmanager
-def power_cut(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def power_cut(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """End nodes, and lose everything that they had not synced."""
     for name in names:
         world.cluster.images[name].cut_power()
@@ -100,7 +100,7 @@ def power_cut(world: World, names: Sequence[str], _dice: Random) -> Iterator[Non
 
 
 @contextmanager
-def wipe(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def wipe(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Replace a node's disk by an empty one."""
     with opened(world, names) as name:
         world.cluster.wipe(name)
@@ -110,7 +110,7 @@ def wipe(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def rollback(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Restore a node's disk from a copy that was made some time ago. The first time only the copy is made."""
     with opened(world, names) as name:
         data, copy = world.cluster.data_dir(name), _copy(world, name)
@@ -126,7 +126,7 @@ def rollback(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
 
 
 @contextmanager
-def truncate(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def truncate(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Cut a file of a log somewhere."""
     with opened(world, names) as name:
         for files in _chosen(world, name, dice, 1):
@@ -139,7 +139,7 @@ def truncate(world: World, names: Sequence[str], dice: Random) -> Iterator[None]
 
 
 @contextmanager
-def lost_partition(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def lost_partition(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Delete the directory of one partition."""
     with opened(world, names) as name:
         for files in _chosen(world, name, dice, 1):
@@ -150,10 +150,10 @@ def lost_partition(world: World, names: Sequence[str], dice: Random) -> Iterator
 
 
 @contextmanager
-def rot(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def rot(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Change some bytes of records while the node runs. It has to notice by itself, and to repair them."""
     (name,) = names
-    world.wait_whole_without(name)
+    world.wait_for_other_nodes(name)
     chosen = _chosen(world, name, dice, FLIPS)
     for files in chosen:
         _flip(world, files, dice)
@@ -171,14 +171,14 @@ def rot(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
         eventually(f"{files.name} of {name} is repaired", lambda: repaired(files), READY_S)
 
 
-def _flip(world: World, files: PartitionFiles, dice: Random) -> None:
+def _flip(world: StormContext, files: PartitionFiles, dice: Random) -> None:
     batches = [batch for _file, batch in files.batches(check=False)]
     batch = dice.choice(batches)
     base = max(base for base in files.bases if base <= batch.before)
     flip_bit(world, files.path(base), batch.at + dice.randrange(batch.header.size), dice)
 
 
-def flip_bit(world: World, path: str, at: int, dice: Random) -> None:
+def flip_bit(world: StormContext, path: str, at: int, dice: Random) -> None:
     """Flip one bit of a byte."""
     world.timeline.note(f"   byte {at} of {path} changes")
     with open(path, "r+b") as file:
@@ -199,19 +199,19 @@ def _is_whole(directory: str) -> bool:
         return not os.path.exists(directory)
 
 
-def _chosen(world: World, name: str, dice: Random, most: int) -> list[PartitionFiles]:
+def _chosen(world: StormContext, name: str, dice: Random, most: int) -> list[PartitionFiles]:
     """Some partitions of a node that have records."""
     found = [files for files in find_partitions(world.cluster.data_dir(name)) if any(files.batches(check=False))]
     return dice.sample(found, min(most, len(found)))
 
 
 @contextmanager
-def opened(world: World, names: Sequence[str]) -> Iterator[str]:
+def opened(world: StormContext, names: Sequence[str]) -> Iterator[str]:
     """End a node, and wait until the others have all records. Then its disk may lose them."""
     (name,) = names
-    world.end(name, signal.SIGKILL)
+    world.stop_node(name, signal.SIGKILL)
     try:
-        world.wait_whole_without(name)
+        world.wait_for_other_nodes(name)
     except ClusterFailed as failed:
         world.timeline.failed.append(f"the cluster did not tolerate the failure of {name} alone: {failed}")
         world.cluster.spawn(name)
@@ -229,5 +229,5 @@ def _sync_tree(root: str) -> None:
             os.close(fd)
 
 
-def _copy(world: World, name: str) -> str:
+def _copy(world: StormContext, name: str) -> str:
     return os.path.join(world.cluster.directory, f"copy_{name}")

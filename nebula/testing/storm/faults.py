@@ -21,9 +21,9 @@ from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
 from nebula.testing.storm.machines import CLIENTS, Way
 from nebula.testing.storm.shelter import Privileges
 from nebula.testing.storm.tampering import has_compiler
-from nebula.testing.storm.world import READY_S, World
+from nebula.testing.storm.world import READY_S, StormContext
 
-Break = Callable[[World, Sequence[str], Random], AbstractContextManager[object]]
+Break = Callable[[StormContext, Sequence[str], Random], AbstractContextManager[object]]
 ALL = 1000
 """More nodes than a cluster has: all of them."""
 PARTIAL = "partial"
@@ -56,22 +56,22 @@ class Fault(NamedTuple):
     """Whether the fault needs a C compiler, for `disk_calls.c`."""
     shortest_s: float = 0.2
     """The minimum duration of the fault."""
-    choose: Callable[[World, Random], Sequence[str]] | None = None
+    choose: Callable[[StormContext, Random], Sequence[str]] | None = None
     """Selects the nodes, which are otherwise random. No other fault begins while such a fault lasts."""
 
 
 @contextmanager
-def kill(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def kill(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Kill nodes with SIGKILL, all at once."""
     for name in names:
-        world.end(name, signal.SIGKILL)
+        world.stop_node(name, signal.SIGKILL)
     yield
     for name in names:
         world.cluster.spawn(name)
 
 
 @contextmanager
-def freeze(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def freeze(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Stop nodes with SIGSTOP. Their connections stay open, but they do not respond."""
     for name in names:
         world.cluster.processes[name].send_signal(signal.SIGSTOP)
@@ -81,11 +81,11 @@ def freeze(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def upgrade(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def upgrade(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Stop a node as a supervisor does, and start the present version instead of the earlier one."""
     for name in names:
-        if code := world.end(name, signal.SIGTERM):
-            world.exits.append(f"{name} exited with status {code} before its upgrade")
+        if code := world.stop_node(name, signal.SIGTERM):
+            world.unexpected_exits.append(f"{name} exited with status {code} before its upgrade")
         world.cluster.old.discard(name)
     yield
     for name in names:
@@ -93,7 +93,7 @@ def upgrade(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]
 
 
 @contextmanager
-def clock(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def clock(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Set the wall clocks of nodes forward or back, by seconds or hours. Monotonic time continues."""
     for name in names:
         ahead_s = int(dice.choice((-1, 1)) * dice.choice((2, 60, 3600, 80_000)) * dice.uniform(0.5, 1))
@@ -105,7 +105,7 @@ def clock(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def kill_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+def kill_store(world: StormContext, _names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Kill the object store with SIGKILL."""
     assert world.cluster.store is not None
     world.cluster.store.kill()
@@ -114,7 +114,7 @@ def kill_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator[N
 
 
 @contextmanager
-def freeze_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+def freeze_store(world: StormContext, _names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Stop the object store with SIGSTOP.
     Pending uploads complete afterwards, when their sender may no longer be the leader."""
     assert world.cluster.store is not None
@@ -123,9 +123,9 @@ def freeze_store(world: World, _names: Sequence[str], _dice: Random) -> Iterator
     world.cluster.store.thaw()
 
 
-def _cut(choose: Callable[[World, Sequence[str], Random], Sequence[Way]]) -> Break:
+def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]]) -> Break:
     @contextmanager
-    def cut(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+    def cut(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
         dropped = world.cluster.cut(choose(world, names, dice))
         yield
         world.cluster.restore_links(dropped)
@@ -133,19 +133,19 @@ def _cut(choose: Callable[[World, Sequence[str], Random], Sequence[Way]]) -> Bre
     return cut
 
 
-def _from_all(world: World, names: Sequence[str], dice: Random) -> Sequence[Way]:
+def _from_all(world: StormContext, names: Sequence[str], dice: Random) -> Sequence[Way]:
     """The links between a node and the others, in both directions. In half of the cases clients still reach it."""
     others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * dice.choice((0, 1))
     return [*product(names, others), *product(others, names)]
 
 
-def _one_way(world: World, names: Sequence[str], dice: Random) -> Sequence[Way]:
+def _one_way(world: StormContext, names: Sequence[str], dice: Random) -> Sequence[Way]:
     """The links from a node to the others, or from them to it."""
     others = [name for name in world.cluster.names if name not in names]
     return list(product(names, others) if dice.random() < 0.5 else product(others, names))
 
 
-def _pair(_world: World, names: Sequence[str], _dice: Random) -> Sequence[Way]:
+def _pair(_world: StormContext, names: Sequence[str], _dice: Random) -> Sequence[Way]:
     """The links between two nodes. Both still reach all others."""
     first, second = names
     return [(first, second), (second, first)]
@@ -214,7 +214,7 @@ def possible(privileges: Privileges, before: str, tiered: bool = False, with_par
     return [name for name in found if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
 
 
-def finish_upgrade(world: World) -> None:
+def finish_upgrade(world: StormContext) -> None:
     """Upgrade the nodes that still run the earlier version, one at a time."""
     for name in sorted(world.cluster.old):
         if world.atlas.take_this(name):
@@ -224,13 +224,13 @@ def finish_upgrade(world: World) -> None:
             world.atlas.give([name])
 
 
-def play_store_fault(world: World, kind: str, dice: Random) -> None:
+def play_store_fault(world: StormContext, kind: str, dice: Random) -> None:
     """Play one fault of the object store. The atlas does not know of it, so it excuses no failed operation."""
     with world.timeline.doing(kind, "of the tier"), FAULTS[kind].play(world, (), dice):
         time.sleep(dice.uniform(0.2, FAULTS[kind].longest_s))
 
 
-def play(world: World, kind: str, dice: Random) -> bool:
+def play(world: StormContext, kind: str, dice: Random) -> bool:
     """Play one fault from its beginning until the nodes are well again.
     False if the atlas allows none of this kind now."""
     fault = FAULTS[kind]
@@ -250,9 +250,9 @@ def play(world: World, kind: str, dice: Random) -> bool:
         if diagnosis is not None and not deed.done:
             world.timeline.failed.append(f"{kind} {' '.join(names)} could not be played; the time line says why")
         for name in names:
-            eventually(f"{name} answers", lambda: world.answers(name), READY_S)
+            eventually(f"{name} answers", lambda: world.is_responding(name), READY_S)
     except ClusterFailed as failed:
-        world.exits.append(str(failed))
+        world.unexpected_exits.append(str(failed))
     finally:
         world.atlas.give(names)
     if fault.loses:

@@ -18,7 +18,7 @@ from nebula.model import NebulaError
 from nebula.testing.storm.new_queues import GROUP_LOG
 from nebula.testing.storm.partial_faults import cut_link
 from nebula.testing.storm.transactors import TOPIC as LEDGER
-from nebula.testing.storm.world import Placement, World
+from nebula.testing.storm.world import Placement, StormContext
 
 CALLS = (TRANSACTION_LOG, LEDGER), (GROUP_LOG, SHARE_STATES)
 """Pairs of topics. The leaders of the first call those of the second,
@@ -50,7 +50,7 @@ def draw_link(placements: Mapping[str, Sequence[Placement]], names: Sequence[str
     return dice.sample(names, 2)
 
 
-def choose_link(world: World, dice: Random) -> Sequence[str]:
+def choose_link(world: StormContext, dice: Random) -> Sequence[str]:
     """The two ends of the next outage."""
     try:
         placements = world.placements()
@@ -60,7 +60,7 @@ def choose_link(world: World, dice: Random) -> Sequence[str]:
 
 
 @contextmanager
-def outage(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def outage(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Cut the link between two nodes, and tell the programs that wait for that."""
     with cut_link(world, names, dice), ExitStack() as programs:
         for during in world.during_outage:

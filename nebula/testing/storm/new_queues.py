@@ -17,7 +17,7 @@ from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.storm.awaited import AwaitedClient, finished
 from nebula.testing.storm.queue_users import FINISH_S, PAUSE_S, accept
 from nebula.testing.storm.transactors import coordinated_name
-from nebula.testing.storm.world import PATIENCE_S, World
+from nebula.testing.storm.world import OPERATION_TIMEOUT_S, StormContext
 
 TOPIC, GROUP_LOG = "backlog", "__consumer_offsets"
 TASKS_PER_PARTITION = 3
@@ -68,27 +68,27 @@ class NewQueues:
         self._backlog: list[bytes] = []
         self._groups: list[SoleMember] = []
 
-    def begin(self, world: World) -> None:
+    def begin(self, world: StormContext) -> None:
         """Write the backlog, and start a first group, which creates the internal topics.
 
         The topic has a partition for each node, so that the states of each group are spread over all nodes.
         """
         partitions = len(world.cluster.names)
-        world.client.create_topic(TOPIC, partitions, 3, world.topics.tier_configs, timeout=PATIENCE_S)
+        world.client.create_topic(TOPIC, partitions, 3, world.topics.tier_configs, timeout=OPERATION_TIMEOUT_S)
         self._backlog = [b"task %d" % number for number in range(partitions * TASKS_PER_PARTITION)]
         for number, task in enumerate(self._backlog):
-            world.client.publish(TOPIC, task, b"", partition=number % partitions, timeout=PATIENCE_S)
+            world.client.publish(TOPIC, task, b"", partition=number % partitions, timeout=OPERATION_TIMEOUT_S)
         self._start(world, "queue-0").leave_after(0.0)
         world.during_outage.append(partial(self._during_outage, world))
 
-    def _start(self, world: World, name: str) -> SoleMember:
+    def _start(self, world: StormContext, name: str) -> SoleMember:
         group = SoleMember(name, world.cluster.bootstrap, self._backlog)
         self._groups.append(group)
         group.start()
         return group
 
     @contextmanager
-    def _during_outage(self, world: World, ends: Sequence[str]) -> Iterator[None]:
+    def _during_outage(self, world: StormContext, ends: Sequence[str]) -> Iterator[None]:
         leaders = [each.leader for each in world.placements().get(GROUP_LOG, ())]
         groups = [
             self._start(world, coordinated_name(f"queue-{len(self._groups)}", leaders.index(end), len(leaders)))
@@ -104,12 +104,12 @@ class NewQueues:
 
     def rest(self) -> list[Violation]:
         """Wait for the groups to finish. Returns those that did not."""
-        until = time.monotonic() + LINGER_S + FINISH_S + PATIENCE_S
+        until = time.monotonic() + LINGER_S + FINISH_S + OPERATION_TIMEOUT_S
         for group in self._groups:
             group.join(max(0.0, until - time.monotonic()))
         return [Violation("program hangs", each.name, "it did not end") for each in self._groups if each.is_alive()]
 
-    def judge(self, world: World) -> list[Violation]:
+    def judge(self, world: StormContext) -> list[Violation]:
         """Check that each group has accepted all tasks, and got none of them afterwards."""
         world.timeline.note(f"{len(self._groups)} new share groups are checked")
         return [each._replace(where=f"group {group.name}") for group in self._groups for each in group.tasks.judge({})]

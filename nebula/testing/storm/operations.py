@@ -66,11 +66,11 @@ class OperatedCluster(Protocol):
     """The clients' operations and observations."""
     copies: tuple[int, ...]
     """How many replicas a new topic may have. Where disks lose records, one replica is too few."""
-    most_partitions: int
+    max_partitions: int
     """The maximum number of partitions of a topic."""
     kept_partitions: int
     """Partitions of the topic that is never deleted."""
-    smaller: int
+    size_divisor: int
     """The factor by which logs are smaller than those of a storm."""
 
     @property
@@ -92,7 +92,7 @@ async def create(cluster: OperatedCluster, dice: Random) -> None:
     if len(cluster.topics.live()) >= MAX_TOPICS:
         return await delete(cluster, dice)
     name, partitions = cluster.topics.name(dice)
-    count = max(partitions, dice.randint(1, cluster.most_partitions // 2))
+    count = max(partitions, dice.randint(1, cluster.max_partitions // 2))
     configs = _sized(cluster, dice.choice(CONFIGS))
     await _make(cluster, name, count, dice.choice(cluster.copies), configs, again=partitions > 0)
 
@@ -124,7 +124,9 @@ async def _make(
 
 def _sized(cluster: OperatedCluster, configs: Mapping[str, str]) -> dict[str, str]:
     """The same configs for logs of this cluster's size."""
-    return {name: str(int(value) // cluster.smaller) if name in SIZES else value for name, value in configs.items()}
+    return {
+        name: str(int(value) // cluster.size_divisor) if name in SIZES else value for name, value in configs.items()
+    }
 
 
 async def delete(cluster: OperatedCluster, dice: Random) -> None:
@@ -146,7 +148,7 @@ async def delete(cluster: OperatedCluster, dice: Random) -> None:
 async def grow(cluster: OperatedCluster, dice: Random) -> None:
     """Add partitions to a topic."""
     topic = _one(cluster, dice)
-    if topic is None or topic.partitions >= cluster.most_partitions or not topic.growing.acquire(blocking=False):
+    if topic is None or topic.partitions >= cluster.max_partitions or not topic.growing.acquire(blocking=False):
         return
     more = dice.randint(1, 3)
     try:

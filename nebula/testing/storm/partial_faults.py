@@ -19,7 +19,7 @@ from nebula.testing.storm import disk_faults
 from nebula.testing.storm.delay_line import forwarded_late
 from nebula.testing.storm.diagnosis import PROBE
 from nebula.testing.storm.machines import Way
-from nebula.testing.storm.world import READY_S, World
+from nebula.testing.storm.world import READY_S, StormContext
 
 MAX_PACKET_BYTES = 1400
 SECTOR_BYTES = 4096
@@ -29,14 +29,14 @@ CLOSED_REPLICA = re.compile(r"NEB-1304 \S+ this replica cannot be opened")
 REFUSAL = re.compile(r"NEB-1[23]\d\d")
 
 
-def _links(world: World, name: str) -> tuple[list[Way], list[Way]]:
+def _links(world: StormContext, name: str) -> tuple[list[Way], list[Way]]:
     """The ways from a node to the others, and those back."""
     others = [each for each in world.cluster.names if each != name]
     return list(product([name], others)), list(product(others, [name]))
 
 
 @contextmanager
-def _dropped(world: World, ways: Sequence[Way], match: str = "") -> Iterator[None]:
+def _dropped(world: StormContext, ways: Sequence[Way], match: str = "") -> Iterator[None]:
     dropped = world.cluster.cut(ways, match)
     try:
         yield
@@ -44,19 +44,19 @@ def _dropped(world: World, ways: Sequence[Way], match: str = "") -> Iterator[Non
         world.cluster.restore_links(dropped)
 
 
-def isolate(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def isolate(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
     """Cut a node off from the others. Clients still reach it."""
     outgoing, incoming = _links(world, names[0])
     return _dropped(world, outgoing + incoming)
 
 
-def cut_link(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def cut_link(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
     """Cut the link between two nodes. Both reach all others."""
     first, second = names
     return _dropped(world, [(first, second), (second, first)])
 
 
-def firewall(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def firewall(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
     """Block the connections that a node opens to the others, or those that they open to it.
     The other direction works."""
     is_outgoing = dice.random() < 0.5
@@ -67,14 +67,14 @@ def firewall(world: World, names: Sequence[str], dice: Random) -> AbstractContex
     return _dropped(world, _links(world, names[0])[0 if is_outgoing else 1], match)
 
 
-def large_packets(world: World, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def large_packets(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
     """Lose the large packets between a node and the others, as with a wrong MTU."""
     outgoing, incoming = _links(world, names[0])
     return _dropped(world, outgoing + incoming, f"meta length > {MAX_PACKET_BYTES}")
 
 
 @contextmanager
-def delay(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def delay(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Delay all packets between a node and the others."""
     seconds = dice.choice((0.02, 0.1, 0.3))
     world.timeline.note(f"   the packets of {names[0]} take {seconds:g} s in each direction")
@@ -85,7 +85,7 @@ def delay(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
 
 
 @contextmanager
-def _ordered(world: World, names: Sequence[str], **orders: int) -> Iterator[None]:
+def _ordered(world: StormContext, names: Sequence[str], **orders: int) -> Iterator[None]:
     for name in names:
         world.cluster.tampering[name].order(**orders)
     try:
@@ -95,7 +95,7 @@ def _ordered(world: World, names: Sequence[str], **orders: int) -> Iterator[None
             world.cluster.tampering[name].order(**dict.fromkeys(orders, 0))
 
 
-def hung_sync(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def hung_sync(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
     """Let no sync return. In half of the cases the disk is slow first,
     so that the node syncs on a thread and keeps responding."""
     if dice.random() < 0.5:
@@ -106,7 +106,7 @@ def hung_sync(world: World, names: Sequence[str], dice: Random) -> AbstractConte
 
 
 @contextmanager
-def read_error(world: World, names: Sequence[str], dice: Random) -> Iterator[None]:
+def read_error(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
     """Let the reads of a sector fail with EIO until it is written again.
     It is in a segment that the probe reads, and must be repaired."""
     (name,) = names
@@ -126,7 +126,7 @@ def read_error(world: World, names: Sequence[str], dice: Random) -> Iterator[Non
 
 
 @contextmanager
-def late_requests(world: World, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def late_requests(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
     """Let some requests of clients arrive after their retry."""
 
     def count() -> int:
@@ -139,7 +139,7 @@ def late_requests(world: World, names: Sequence[str], _dice: Random) -> Iterator
     world.timeline.note(f"   {count() - before} requests have arrived after their retry")
 
 
-def truncate_file(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def truncate_file(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
     """Cut any file of a node that is down, and start the node."""
 
     def damage(path: str) -> None:
@@ -150,7 +150,7 @@ def truncate_file(world: World, names: Sequence[str], dice: Random) -> AbstractC
     return _damaged(world, names, dice, damage)
 
 
-def flip_file(world: World, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def flip_file(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
     """Flip a bit in any file of a node that is down, and start the node."""
     return _damaged(
         world, names, dice, lambda path: disk_faults.flip_bit(world, path, dice.randrange(_used_bytes(path)), dice)
@@ -164,7 +164,7 @@ def _used_bytes(path: str) -> int:
 
 
 @contextmanager
-def _damaged(world: World, names: Sequence[str], dice: Random, damage: Callable[[str], None]) -> Iterator[None]:
+def _damaged(world: StormContext, names: Sequence[str], dice: Random, damage: Callable[[str], None]) -> Iterator[None]:
     """Each kind of file is equally likely.
     A node gets an empty disk if it refuses, with an error code, to start or to open a replica."""
     with disk_faults.opened(world, names) as name:
@@ -186,12 +186,14 @@ def _damaged(world: World, names: Sequence[str], dice: Random, damage: Callable[
     if ended_by_itself or process.poll() == disk_faults.FAILED:
         said = world.cluster.log(name)[logged:]
         if not REFUSAL.search(said):
-            world.exits.append(f"{name} exited with status {process.returncode} and no error code: {said[-500:]}")
+            world.unexpected_exits.append(
+                f"{name} exited with status {process.returncode} and no error code: {said[-500:]}"
+            )
         world.timeline.note(f"   {name} does not run with this file, so its disk is replaced")
     elif os.path.basename(path) == "start" and CLOSED_REPLICA.search(world.cluster.log(name), logged):
         world.timeline.note(f"   {name} leaves the replica closed, so its disk is replaced")
-        world.end(name, signal.SIGKILL)
-        world.wait_whole_without(name)
+        world.stop_node(name, signal.SIGKILL)
+        world.wait_for_other_nodes(name)
     else:
         return
     world.cluster.wipe(name)

@@ -16,7 +16,7 @@ from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.storm.awaited import AwaitedClient, finished
 from nebula.testing.storm.operations import OperatedCluster, Refused
 from nebula.testing.storm.producers import DELIVERY_S
-from nebula.testing.storm.world import World
+from nebula.testing.storm.world import StormContext
 
 BURSTS = 1, 1, 3, 10
 """How many tasks are written at once."""
@@ -97,7 +97,7 @@ class StormQueue:
         names = [f"worker {number}" for number in range(workers)]
         self._workers = [TaskWorking(name, bootstrap, self.tasks, dice(name)) for name in names]
 
-    def begin(self, world: World) -> None:
+    def begin(self, world: StormContext) -> None:
         """Make the queue, and use it from now on."""
         finished(make_queue(world))
         for thread in (self._writer, *self._workers):
@@ -114,7 +114,7 @@ class StormQueue:
         threads = [thread for thread in (self._writer, *self._workers) if thread.is_alive()]
         return [Violation("program hangs", thread.name, "it did not end") for thread in threads]
 
-    def judge(self, world: World) -> list[Violation]:
+    def judge(self, world: StormContext) -> list[Violation]:
         """Be the last worker, until every record has ended."""
         world.timeline.note(f"{len(self.tasks.tries)} tasks of the queue are checked")
         until = time.monotonic() + CALM_S

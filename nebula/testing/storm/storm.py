@@ -39,7 +39,7 @@ from nebula.testing.storm.readers import Reading
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 from nebula.testing.storm.transactors import StormLedger
-from nebula.testing.storm.world import READY_S, World
+from nebula.testing.storm.world import READY_S, StormContext
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 
@@ -62,7 +62,7 @@ class Storm:
         self._client = NebulaClient.at(cluster.bootstrap)
         topics, history = OperatedTopics(not plan.auto_create), History(self._timeline.now)
         topics.tier_configs = TIER_CONFIGS if plan.tiered else {}
-        self._world = World(
+        self._world = StormContext(
             cluster, self._client, topics, self._timeline, atlas, history, plan.copies, plan.kept_partitions
         )
         self._calm = Event()
@@ -209,7 +209,7 @@ class Storm:
         self._timeline.note("the nodes come to rest")
         for name in self._world.cluster.names:
             eventually(f"{name} has all records", lambda: self._world.is_ready(name), READY_S)
-        eventually("all moves done", lambda: not self._world.moves(), CALM_S)
+        eventually("all moves done", lambda: not self._world.reassignments(), CALM_S)
         self._timeline.note("each partition gets a last record, and everything is read back")
         write_last(self._world)
         outcome.cold = wait_for_uploads(self._world)
@@ -228,7 +228,7 @@ class Storm:
         found += [
             Violation("exit code", name, f"{code} at the end") for name in cluster.names if (code := cluster.stop(name))
         ]
-        found += [Violation("exit code", "cluster", text) for text in self._world.exits]
+        found += [Violation("exit code", "cluster", text) for text in self._world.unexpected_exits]
         return [
             *found,
             *nodes.from_logs(cluster, self._plan.reported, self._plan.partial, self._plan.makes_unfit),
@@ -242,7 +242,7 @@ RESTARTED_S = 60.0
 """A restarted node is ready after this time at the latest, even on a busy cluster."""
 
 
-async def restart(world: World, dice: Random) -> None:
+async def restart(world: StormContext, dice: Random) -> None:
     """Stop one node as a supervisor does, and start it again, as in a rolling restart."""
     names = world.atlas.take(dice, alone=True)
     if not names:
@@ -253,10 +253,10 @@ async def restart(world: World, dice: Random) -> None:
             for each in world.cluster.names:
                 _wait_until_ready(world, each)
             began = time.monotonic()
-            code = world.end(name, signal.SIGTERM)
+            code = world.stop_node(name, signal.SIGTERM)
             world.timeline.note(f"   {name} exited with status {code} after {time.monotonic() - began:.1f} s")
             if code:
-                world.exits.append(f"{name} exited with status {code} after SIGTERM")
+                world.unexpected_exits.append(f"{name} exited with status {code} after SIGTERM")
             time.sleep(dice.choice((0.0, 1.0, 5.0)))
             world.cluster.spawn(name)
             _wait_until_ready(world, name)
@@ -264,13 +264,13 @@ async def restart(world: World, dice: Random) -> None:
         world.atlas.give(names)
 
 
-def _wait_until_ready(world: World, name: str) -> None:
+def _wait_until_ready(world: StormContext, name: str) -> None:
     """Wait for a node's `readyz` page, as a rolling restart does. If that takes long, the time line says why."""
     began, reason = time.monotonic(), "it does not listen yet"
 
     def is_ready() -> bool:
         nonlocal reason
-        missing = world.missing(name)
+        missing = world.unready_reasons(name)
         reason = missing or reason
         return not missing
 
@@ -281,7 +281,7 @@ def _wait_until_ready(world: World, name: str) -> None:
             world.timeline.note(f"   waited {time.monotonic() - began:.1f} s for {name}; the last reason was: {reason}")
 
 
-async def measure(world: World, _dice: Random) -> None:
+async def measure(world: StormContext, _dice: Random) -> None:
     """Ask all nodes for their metrics, as a monitor does."""
     with world.timeline.doing("measure", "all nodes"):
         for name in world.cluster.names:
@@ -304,7 +304,7 @@ CALM_S = 180.0
 """The seconds that a healed cluster may need until every partition has a responsive leader, on a busy machine."""
 
 
-def write_last(world: World) -> None:
+def write_last(world: StormContext) -> None:
     """Write a record to each partition. A cluster that was healed takes them all.
 
     :raises NebulaError: it does not.
@@ -322,7 +322,7 @@ def write_last(world: World) -> None:
         sender.stored(number, partition, stored.result()["offset"])
 
 
-def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
+def _offsets(world: StormContext, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
     """The partitions' start and end offsets, once each has a leader that reports them."""
 
     def known() -> dict[int, tuple[int, int]] | None:
@@ -332,7 +332,7 @@ def _offsets(world: World, topic: OperatedTopic) -> dict[int, tuple[int, int]]:
     return eventually(f"each partition of {topic.name} has a leader", known, CALM_S)
 
 
-def wait_for_uploads(world: World) -> int:
+def wait_for_uploads(world: StormContext) -> int:
     """Wait until all records of the tiered topics are uploaded.
     Return the number of offsets that are only in the bucket.
 
@@ -354,7 +354,7 @@ def wait_for_uploads(world: World) -> int:
     return cold
 
 
-def tier_problems(world: World) -> list[Violation]:
+def tier_problems(world: StormContext) -> list[Violation]:
     """The problems that `nebula tier check` reports."""
     return [
         Violation("tier", f"node {node.id}", problem)
@@ -363,7 +363,7 @@ def tier_problems(world: World) -> list[Violation]:
     ]
 
 
-def read_back(world: World) -> int:
+def read_back(world: StormContext) -> int:
     """Add all stored records and the groups' offsets to the history. Returns the number of records.
 
     :raises ClusterFailed: a partition has no leader, or cannot be read to its end.
@@ -378,7 +378,7 @@ def read_back(world: World) -> int:
     return count
 
 
-def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
+def ask_group(world: StormContext, topic: OperatedTopic, who: str) -> None:
     """Fetch the committed offsets of a topic's group, and add them to the history."""
     with topic.setting:
         group = topic.group
@@ -391,7 +391,7 @@ def ask_group(world: World, topic: OperatedTopic, who: str) -> None:
                 group.fetched(who, tp.partition, offset)
 
 
-def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:
+def ask_offsets(world: StormContext, topic: OperatedTopic, who: str) -> None:
     """Fetch the start and end offsets of a topic's partitions, and add them to the history."""
     observers = {partition: topic.recorded.observer(who, partition) for partition in range(topic.partitions)}
     for observer in observers.values():
@@ -402,7 +402,7 @@ def ask_offsets(world: World, topic: OperatedTopic, who: str) -> None:
             observers[partition].ends(high)
 
 
-def read_all(world: World, topic: str, partition: int, low: int, high: int) -> tuple[int, list[KnownRecord]]:
+def read_all(world: StormContext, topic: str, partition: int, low: int, high: int) -> tuple[int, list[KnownRecord]]:
     """Read the records from offset `low` to `high` from the leader.
 
     Also returns where they begin, because retention may delete some of them meanwhile.

@@ -17,7 +17,7 @@ from nebula.client import NebulaClient
 from nebula.errors.client import ClientError, TransactionAborted
 from nebula.testing.history.judge import Violation
 from nebula.testing.history.transactions import OUTCOMES, RecordedTransactions
-from nebula.testing.storm.world import World
+from nebula.testing.storm.world import StormContext
 
 TOPIC, PARTITIONS = "ledger", 3
 TIMEOUT_S = 10
@@ -277,7 +277,7 @@ class StormLedger:
                 writers.append(Transacting(name, kind, bootstrap, self.recorded, dice(name)))
         self._programs: list[Transacting | CommittedReading] = [*writers, self._reader]
 
-    def begin(self, world: World) -> None:
+    def begin(self, world: StormContext) -> None:
         """Make the topic, and write to it from now on. No operator changes it, so all of its records stay."""
         world.client.create_topic(TOPIC, self._partitions, 3, world.topics.tier_configs, timeout=PATIENCE_S)
         for program in self._programs:
@@ -291,7 +291,7 @@ class StormLedger:
             program.join(3 * PATIENCE_S)
         return [Violation("program hangs", each.name, "it did not end") for each in self._programs if each.is_alive()]
 
-    def judge(self, world: World) -> list[Violation]:
+    def judge(self, world: StormContext) -> list[Violation]:
         """Read what was committed, once every transaction has ended."""
         outcomes = Counter(OUTCOMES[each] for each in self.recorded.outcomes.values())
         counts = ", ".join(f"{count} {outcome}" for outcome, count in sorted(outcomes.items()))

@@ -14,7 +14,7 @@ from nebula.broker.control.change_refusals import (
     TooManyPartitions,
     TopicNameTaken,
 )
-from nebula.broker.control.creation import KAFKAS_OWN, MAX_PARTITIONS, TopicCreation
+from nebula.broker.control.creation import KAFKA_METADATA_TOPIC, MAX_PARTITIONS, TopicCreation
 from nebula.cluster.commands import AddPartitions, SetConfigs, SetDrained
 from nebula.cluster.configs import FENCED, BadConfig
 from nebula.cluster.topics import COORDINATED, BadTopicName
@@ -38,7 +38,7 @@ class PlanTests(SynchronousTestCase):
             (("a.b",), TopicNameTaken),
             (("a_b",), BadTopicName),
             (("a/b",), BadTopicName),
-            ((KAFKAS_OWN,), ClusterChangeRefused),
+            ((KAFKA_METADATA_TOPIC,), ClusterChangeRefused),
             (("t", 0), PartitionCountRefused),
             (("t", MAX_PARTITIONS + 1), PartitionCountRefused),
             ((PREFIX + "a.b", 2), PartitionCountRefused),

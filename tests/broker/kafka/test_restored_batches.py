@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.records.batch import walk
-from nebula.records.compaction import WIDEST, filler_batch
+from nebula.records.compaction import MAX_FILLER_OFFSETS, filler_batch
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.broker.kafka.test_authorization import GuardedNode, allow
@@ -51,10 +51,11 @@ class RestoredBatchTests(SynchronousTestCase):
     def test_offsets(self) -> None:
         """Broken: records would come back at other offsets than groups have committed."""
         self.assertEqual(self.send(batch_for_restore(BATCH, 5), batch_for_restore(BATCH, 8)), (0, 8))
-        far = 11 + 2 * WIDEST
+        far = 11 + 2 * MAX_FILLER_OFFSETS
         self.assertEqual(self.send(batch_for_restore(BATCH, far)), (0, far))
         self.assertEqual(self.log(), [
-            (0, 5, 0), (5, 8, 3), (8, 11, 3), (11, 11 + WIDEST, 0), (11 + WIDEST, far, 0), (far, far + 3, 3),
+            (0, 5, 0), (5, 8, 3), (8, 11, 3), (11, 11 + MAX_FILLER_OFFSETS, 0),
+            (11 + MAX_FILLER_OFFSETS, far, 0), (far, far + 3, 3),
         ])  # fmt: skip
 
     def test_refused(self) -> None:

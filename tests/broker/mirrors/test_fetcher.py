@@ -11,7 +11,7 @@ from nebula.cluster.mirrors import ClaimMirroredLogs, PromoteMirror, ReportMirro
 from nebula.errors.client import ConnectionLost
 from nebula.model import NotLeading
 from nebula.records.batch import CONTROL, HORIZON, TRANSACTIONAL, read_header
-from nebula.records.compaction import WIDEST, compact_batch
+from nebula.records.compaction import MAX_FILLER_OFFSETS, compact_batch
 from nebula.records.record import read_records
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import START_MS, ManualMirrorCase, SourceCore, batch_of
@@ -151,11 +151,11 @@ class CopyTests(ManualMirrorCase):
     def test_a_gap_wider_than_one_filler(self):
         """If this failed, a source whose log starts beyond two billion could not be mirrored."""
         self.log.truncate(0)
-        self.log.start = self.log.end = WIDEST + 5
+        self.log.start = self.log.end = MAX_FILLER_OFFSETS + 5
         self.log.aborted = None  # as Kafka sends it
         self.log.publish("a=1")
         self.follow()
-        self.assertEqual(self.records(), {WIDEST + 5: "a=1"})
+        self.assertEqual(self.records(), {MAX_FILLER_OFFSETS + 5: "a=1"})
 
     def test_copying_waits_for_the_last_batch(self):
         """If this failed, records would be appended unchecked while the last batch is downloaded from the tier."""

@@ -77,7 +77,7 @@ class ParsingTests(SynchronousTestCase):
         ):
             endpoint = parse_tls_endpoint(text)
             assert endpoint is not None
-            self.assertEqual(endpoint.files.open_to_all(), found)
+            self.assertEqual(endpoint.files.world_readable_secrets(), found)
         self.assertIsNone(parse_tls_endpoint("tcp:7001"))
 
     def test_udp(self) -> None:

@@ -8,8 +8,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis import logs
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.upkeep import upkeep
-from nebula.broker.upkeep.upkeep import EVERY_S, ProducerExpiry
+from nebula.broker.upkeep import producer_expiry
+from nebula.broker.upkeep.producer_expiry import INTERVAL_S, ProducerExpiry
 from nebula.cluster.config_edits import PRODUCER_EXPIRATION
 from nebula.cluster.producers import MAX_BYTES
 from nebula.model import TopicPartition
@@ -52,7 +52,7 @@ class ExpiryTests(SynchronousTestCase):
         """A round every now and then, as in a node that runs."""
         until = self.now + seconds
         while self.now < until:
-            self.now = min(until, self.now + max(EVERY_S, seconds / 100))
+            self.now = min(until, self.now + max(INTERVAL_S, seconds / 100))
             self.expiry.tick(self.partitions, self.now, self.configs)
 
     def test_a_silent_producer_is_forgotten(self) -> None:
@@ -73,7 +73,7 @@ class ExpiryTests(SynchronousTestCase):
         publish(self.node, self.partitions[0], 7)
         self.wait(3600)
         self.configs = {PRODUCER_EXPIRATION.name: "60000"}
-        self.wait(EVERY_S)
+        self.wait(INTERVAL_S)
         self.assertEqual(self.known(), frozenset())
 
     def test_what_is_written_again_after_a_cut_is_young(self) -> None:
@@ -101,8 +101,8 @@ class ExpiryTests(SynchronousTestCase):
             for producer in range(count):
                 publish(self.node, self.partitions[number], producer)
         each = self.partitions[0].producers.state.size // 5
-        self.patch(upkeep, "MAX_BYTES", 165 * each)
-        self.wait(EVERY_S)
+        self.patch(producer_expiry, "MAX_PRODUCER_BYTES", 165 * each)
+        self.wait(INTERVAL_S)
         self.assertEqual([len(self.known(number)) for number in range(4)], [5, 40, 60, 60])
         self.assertEqual(self.known(2), set(range(40, 100)))
 

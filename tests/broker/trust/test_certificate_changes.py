@@ -101,7 +101,9 @@ class CertificateChangeTests(SynchronousTestCase):
         exposed = [
             self.write(name, data, 0o644) for name, data in (("a.pem", own.key_as()), ("b.p12", b"0"), ("phrase", b"x"))
         ]
-        self.assertEqual(CertificateFiles(directory=str(self.folder), password_file=exposed[2]).open_to_all(), exposed)
+        self.assertEqual(
+            CertificateFiles(directory=str(self.folder), password_file=exposed[2]).world_readable_secrets(), exposed
+        )
 
     def test_a_replaced_client_ca(self):
         """If this failed, sessions would survive when their authority is replaced, or end at each later change."""

@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas import rounds
 from nebula.broker.replicas.rounds import SLICE_US
-from nebula.broker.upkeep import retention, upkeep
+from nebula.broker.upkeep import producer_expiry, retention
 from nebula.broker.upkeep.deleted_jobs import REPORTED_S, QueuePosition
 from nebula.cluster import cleaning
 from nebula.cluster.cleaning import NeededOffsets
@@ -152,7 +152,7 @@ class RetentionTests(SynchronousTestCase):
             for producer in range(count):
                 self.node.write(record(producer, 0, plain=True, time_ms=START_MS), topic)
         quiet, busy = (self.node.replica(name).producers.state for name in ("t", "busy"))
-        self.patch(upkeep, "MAX_BYTES", 4 * quiet.size)
+        self.patch(producer_expiry, "MAX_PRODUCER_BYTES", 4 * quiet.size)
         self.node.maintain()
         self.assertEqual((len(quiet.numbers()), quiet.size < busy.size <= 3 * quiet.size), (2, True))
 

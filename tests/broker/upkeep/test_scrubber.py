@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.upkeep import upkeep
-from nebula.broker.upkeep.upkeep import BYTES_PER_TICK, SAVED_TICKS, Scrubber
+from nebula.broker.upkeep import scrubber
+from nebula.broker.upkeep.scrubber import BYTES_PER_TICK, SAVED_TICKS, Scrubber
 from nebula.records.batch import read_header
 from nebula.storage import NebulaLog
 from nebula.storage.scrub import STEP_BYTES, scrub
@@ -132,13 +132,13 @@ class ScrubberTests(SynchronousTestCase):
         """If this failed, an idle node would read its few records every second,
         or one that starts would wait before it reads them."""
         self.scrubber = Scrubber(self.steps, lambda: self.partitions, self.node.drain.call_replica, 1000)
-        self.scrubber.tick(hurry=True)
+        self.scrubber.tick(may_restart_round=True)
         self.rounds(200)
         self.assertEqual(self.scrubber.checked_bytes, 2 * self.stored())
 
     def test_small_batches(self) -> None:
         """Broken: a node whose producers send single records reads them again and again, with a third of a core."""
-        self.patch(upkeep, "BATCH_BYTES", BYTES_PER_TICK)
+        self.patch(scrubber, "BATCH_BYTES", BYTES_PER_TICK)
         self.scrubber.tick()
         self.scrubber.tick()
         self.steps.finish()

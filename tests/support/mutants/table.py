@@ -333,7 +333,7 @@ DELETION = (
            rewriting._kept, "header.base_offset in plan.needed", "False",
            (Test("storage.test_compaction.PassTests.test_producers_are_still_known"),)),
     Mutant("a deleted key is forgotten before its time is over",
-           compaction.compact_batch, "row.tombstone and passed and", "row.tombstone and",
+           compaction.compact_batch, "row.tombstone and is_past_horizon and", "row.tombstone and",
            (Test("records.test_compaction.TombstoneTests.test_a_life"),)),
     Mutant("compaction changes what is not committed",
            Compaction.candidates, "min(commit, self._durability.persisted, self._checkpoints.written)",

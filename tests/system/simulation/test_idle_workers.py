@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.apis.share_fetch import ShareApi
@@ -29,8 +31,13 @@ class IdleWorkerTests(SynchronousTestCase):
         self.cluster.partitions = (3,)
         self.enterContext(self.cluster.running())
 
-    def check_starts(self, kind):
-        kind(self.cluster, 1)
+    def spy(self, cls, name):
+        """Return a mock that records the calls of a method, which still runs."""
+        return self.enterContext(mock.patch.object(cls, name, autospec=True, side_effect=getattr(cls, name)))
+
+    def check_starts(self, worker_class):
+        """Check that each job starts promptly, at whichever point of the worker's fetches it arrives."""
+        worker_class(self.cluster, 1)
         self.cluster.run_for(5.0)
         for number, queue in enumerate(QUEUES * 8, 1):
             self.cluster.send(queue, ["short"])
@@ -41,10 +48,9 @@ class IdleWorkerTests(SynchronousTestCase):
     def test_start_at_once(self):
         """If this failed, a job would wait until its leader has its turn, or waiting would take many requests."""
         self.check_starts(RunWorker)
-        responses, respond = [], ShareApi.fetch_response
-        self.patch(ShareApi, "fetch_response", lambda *arguments: responses.append(1) or respond(*arguments))
+        respond = self.spy(ShareApi, "fetch_response")
         self.cluster.run_for(3.0)
-        self.assertAlmostEqual(len(responses) / 3.0, 2 * 3 * len(QUEUES), delta=2)
+        self.assertAlmostEqual(respond.call_count / 3.0, 2 * 3 * len(QUEUES), delta=2)
 
     def test_start_at_once_in_strict_order(self):
         """If this failed, an order of topics would delay the jobs of an idle worker."""
@@ -73,11 +79,11 @@ class IdleWorkerTests(SynchronousTestCase):
 
     def test_jobs_that_were_requested_too_early(self):
         """If this failed, the surplus of a fetch that overlaps a long job would be lost, run twice, or count."""
-        surpluses, note = [], PrefetchWindow.note_delivery
-        self.patch(PrefetchWindow, "note_delivery", lambda *given: surpluses.append(given[1]) or note(*given))
+        note_delivery = self.spy(PrefetchWindow, "note_delivery")
         for kind, count, seconds in (("short", 900, 1e-6), ("long", 3, 0.1), ("short", 200, 1e-6)):
             self.cluster.send(MAILS, [kind] * count, seconds)
         PrefetchingWorker(self.cluster, 1, (MAILS,))
         self.cluster.drain((MAILS,))
+        surpluses = [call.args[1] for call in note_delivery.call_args_list]
         self.assertIn(True, surpluses[10:])
         self.assertEqual([run.delivery for run in self.cluster.runs], [1] * len(self.cluster.jobs))

@@ -1,4 +1,4 @@
-"""The `World` of a storm, with scripted nodes and a mock as its client."""
+"""The `StormContext` of a storm, with scripted nodes and a mock as its client."""
 
 import os
 from unittest.mock import Mock
@@ -11,7 +11,7 @@ from nebula.testing.storm import copiers, diagnosis, faults, queue_users, storm,
 from nebula.testing.storm.atlas import Atlas
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
-from nebula.testing.storm.world import World
+from nebula.testing.storm.world import StormContext
 from tests.testing.manual_time import ManualTime
 from tests.testing.scripted_cluster import ScriptedCluster
 
@@ -32,7 +32,7 @@ class WorldCase(SynchronousTestCase):
         self.cluster, self.client = ScriptedCluster(self.directory), Mock()
         atlas = Atlas(self.cluster.names)
         timeline = Timeline(lambda _at, _text: None, atlas.calm_since)
-        self.world = World(self.cluster, self.client, OperatedTopics(), timeline, atlas, History())
+        self.world = StormContext(self.cluster, self.client, OperatedTopics(), timeline, atlas, History())
 
     def add_topic(self, configs=()):
         topic = OperatedTopic("t", 1, 3, dict(configs), self.world.history.topic("t"), self.world.topics.groups)

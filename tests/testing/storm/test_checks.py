@@ -139,7 +139,7 @@ class NodeTests(WorldCase):
             else:
                 self.assertTrue(faults.play(self.world, kind, Random(1)))
             [name] = self.cluster.spawned
-            self.assertEqual((len(self.world.exits), self.world.atlas.has(name)), (count, False), kind)
+            self.assertEqual((len(self.world.unexpected_exits), self.world.atlas.has(name)), (count, False), kind)
 
     def test_a_disk_is_wiped_only_if_the_others_have_all_records(self):
         """If this failed, a storm would destroy the last copy of a record, and blame the cluster."""
@@ -205,7 +205,7 @@ class NodeTests(WorldCase):
         """If this failed, a node that hangs after a restart would pass."""
         self.cluster.page = lambda _name, _path: ""
         faults.play(self.world, "kill", Random(1))
-        self.assertEqual(len(self.world.exits), 1)
+        self.assertEqual(len(self.world.unexpected_exits), 1)
 
     def test_a_partial_failure_is_diagnosed_and_must_take_effect(self):
         """If this failed, a storm would pass without its fault, or without checking `doctor`."""
@@ -239,7 +239,7 @@ class NodeTests(WorldCase):
                 self.assertNotEqual(path.read_bytes(), b"data")
                 self.cluster.processes["n1"].returncode = status
                 self.cluster.logs["n1"] += line
-            self.assertEqual((len(self.world.exits), path.exists()), (exits, status is None))
+            self.assertEqual((len(self.world.unexpected_exits), path.exists()), (exits, status is None))
 
 
 def row(status, text="", node="", check=""):

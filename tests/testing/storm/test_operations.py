@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 from nebula.errors.client import GroupNotEmpty, TimedOut
 from nebula.testing.storm import operations
 from nebula.testing.storm.awaited import finished
-from nebula.testing.storm.world import World
+from nebula.testing.storm.world import StormContext
 from nebula.wire import errors
 from tests.testing.storm.scripted_world import WorldCase, rules
 
@@ -70,6 +70,8 @@ class OperationTests(WorldCase):
         harmless, refused = errors.ELECTION_NOT_NEEDED, errors.NOT_CONTROLLER
         for whole, last, failures in ((errors.NONE, harmless, 0), (errors.NONE, refused, 1), (refused, harmless, 2)):
             rows = [{"partition_result": [{"error_code": errors.NONE}, {"error_code": last}]}]
-            self.patch(World, "call", AsyncMock(return_value={"error_code": whole, "replica_election_results": rows}))
+            self.patch(
+                StormContext, "call", AsyncMock(return_value={"error_code": whole, "replica_election_results": rows})
+            )
             self.operate(operations.elect)
             self.assertEqual(len(self.world.timeline.failed), failures)

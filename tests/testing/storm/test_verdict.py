@@ -47,7 +47,7 @@ class OutcomeTests(WorldCase):
         self.cluster.add_partition("t", 1)
         connection = nullcontext(SimpleNamespace(fetch=self.fetch, call=lambda *_request: {"topics": self.moves}))
         for module, name, result in (
-            (storm, "World", self.world),
+            (storm, "StormContext", self.world),
             (storm, "Timeline", self.world.timeline),
             (storm, "Writing", self.writer),
             (storm, "Reading", self.reader),
@@ -89,7 +89,7 @@ class OutcomeTests(WorldCase):
         """If this failed, a storm would pass although one of its checks has found a violation."""
         self.world.timeline.failed.append("create")
         self.world.violations += finding("no progress")
-        self.world.exits.append("n1 exited")
+        self.world.unexpected_exits.append("n1 exited")
         self.writer.configure_mock(waiting=1, refused=Counter("e"))
         self.reader.configure_mock(failed=Counter("e"), end=lambda: "in poll")
         self.program.configure_mock(rest=lambda: finding("program hangs"), judge=lambda _world: finding("torn"))

@@ -47,7 +47,7 @@ from nebula.records.batch import (
     read_header,
     walk,
 )
-from nebula.records.compaction import WIDEST, filler_batch
+from nebula.records.compaction import MAX_FILLER_OFFSETS, filler_batch
 from nebula.storage import CorruptLog
 from nebula.wire import bodies, errors
 
@@ -397,8 +397,8 @@ def restore(replica: Replica, records: memoryview, waiter: Callable[[Header], Co
         end = header.end_offset
     end, done = replica.end.offset, waiter(batches[-1][1])
     for at, header in batches:
-        for base in range(end, header.base_offset, WIDEST):
-            gap = bytearray(filler_batch(base, min(base + WIDEST, header.base_offset), 0))
+        for base in range(end, header.base_offset, MAX_FILLER_OFFSETS):
+            gap = bytearray(filler_batch(base, min(base + MAX_FILLER_OFFSETS, header.base_offset), 0))
             replica.append_then(gap, read_header(gap), _ignore_commit)
         last = header is batches[-1][1]
         replica.append_then(records[at : at + header.size], header, done if last else _ignore_commit)
@@ -410,7 +410,7 @@ def _check_restored(header: Header, batch: memoryview, end: Offset) -> None:
         raise CallRefused(
             errors.OUT_OF_ORDER_SEQUENCE_NUMBER, f"the log ends at {end}, but the batch begins at {header.base_offset}"
         )
-    if header.base_offset - end > MAX_FILLERS * WIDEST:
+    if header.base_offset - end > MAX_FILLERS * MAX_FILLER_OFFSETS:
         raise RefusedBatch(
             "invalid_record", f"the batch begins at {header.base_offset}, too far after the log end offset {end}"
         )

@@ -1,5 +1,4 @@
-"""AssignedGroup: the state machine that all groups share whose coordinator assigns.
-The package's docstring explains it."""
+"""The state machine of groups with server-side assignment. The package's docstring explains it."""
 
 from __future__ import annotations
 
@@ -33,9 +32,18 @@ from nebula.model import DecodeError
 from nebula.wire import errors
 
 FIRST_EPOCH = 1
-"""An empty group's. Its first member has an empty target until an assignment is computed."""
-RECORDED = ("instance_id", "rack", "client_id", "client_host", "rebalance_ms", "epoch", "previous_epoch", "state")
-"""Fields of members that records of every kind of group have as they are."""
+"""The epoch of a new group. Its first member has an empty target until an assignment is computed."""
+COMMON_MEMBER_FIELDS = (
+    "instance_id",
+    "rack",
+    "client_id",
+    "client_host",
+    "rebalance_ms",
+    "epoch",
+    "previous_epoch",
+    "state",
+)
+"""The fields of a member that every kind of group stores without conversion."""
 
 
 class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
@@ -68,7 +76,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         """The error code for all requests once another node coordinates the group or it is deleted; otherwise 0."""
         self._journal = Journal(self._row, partial(host.save, self))
 
-    # ── what each kind of group says itself ─────────────────────────────────────────────────────────────────────────
+    # ── methods that subclasses implement ───────────────────────────────────────────────────────────────────────────
 
     @property
     @abstractmethod
@@ -129,17 +137,17 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         return self.epoch
 
     @property
-    def blank(self) -> bool:
+    def is_unsaved(self) -> bool:
         """Whether the group has no members, offsets or record, so that it can be dropped without loss."""
-        return self.idle and self.epoch == FIRST_EPOCH and not self.offsets.wanted
+        return self.is_deletable and self.epoch == FIRST_EPOCH and not self.offsets.wanted
 
     @property
-    def idle(self) -> bool:
+    def is_deletable(self) -> bool:
         """Whether the group has no members and no offsets, so that it may be deleted."""
-        return self.unused and not self.offsets
+        return self.is_inactive and not self.offsets
 
     @property
-    def unused(self) -> bool:
+    def is_inactive(self) -> bool:
         """Whether the group has no members, and no offsets that are being committed or deleted."""
         return not (self.live or self._refusal or self.offsets.in_flight or self.offsets.waiting)
 
@@ -153,8 +161,8 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         if self.epoch != self.assignment_epoch:
             return "Assigning"
         stable = ReconciliationState.STABLE
-        arrived = all(member.state is stable and member.epoch == self.assignment_epoch for member in self.roster)
-        return "Stable" if arrived else "Reconciling"
+        is_reconciled = all(member.state is stable and member.epoch == self.assignment_epoch for member in self.roster)
+        return "Stable" if is_reconciled else "Reconciling"
 
     def ends_at(self, member: AnyMember) -> float:
         """The time at which a member is removed unless it sends a heartbeat."""
@@ -215,7 +223,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
             return
         if member.assigned.keys() != assigned_before:
             member.assignment_sent = False
-        self._note(member.member_id, self.kinds.current)
+        self._mark_unsaved(member.member_id, self.kinds.current)
         if not member.revoking:
             member.revoke_until = NEVER
         elif member.revoking.keys() - revoking_before:
@@ -255,12 +263,12 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
                 errors.UNKNOWN_MEMBER_ID, f"Member {request.member_id} is not a member of group {self.name}."
             )
         # If a response was lost, the member sends its previous epoch, and owns only partitions that are assigned to it.
-        late = (
+        missed_response = (
             request.epoch == member.previous_epoch
             and request.owned is not None
             and request.owned <= member.assigned.keys()
         )
-        if not is_leaving(request) and request.epoch != member.epoch and not late:
+        if not is_leaving(request) and request.epoch != member.epoch and not missed_response:
             text = (
                 f"Member {request.member_id} has epoch {member.epoch}, not {request.epoch}. "
                 "It must release its partitions and rejoin."
@@ -286,21 +294,21 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
             request.client_host,
         )
         self.roster.add(member)
-        self._grown(member.nbytes, member.client_host)
-        self._note(member.member_id, self.kinds.member, self.kinds.current)
+        self._account_memory(member.nbytes, member.client_host)
+        self._mark_unsaved(member.member_id, self.kinds.member, self.kinds.current)
         self._changed = True
         return member
 
     def _replace(self, static: AnyMember, member_id: str) -> None:
-        """A static member is back under a new id, and keeps its assignment."""
+        """Give a rejoining static member its new ID. It keeps its assignment."""
         target = self.target_assignment.get(static.member_id)
         self._set_target(static.member_id, None)
-        self._note(static.member_id, *self.kinds.of_member)
-        self._grown(len(member_id) - len(static.member_id), static.client_host)
+        self._mark_unsaved(static.member_id, *self.kinds.of_member)
+        self._account_memory(len(member_id) - len(static.member_id), static.client_host)
         self.roster.rename(static, member_id)
         static.epoch = static.previous_epoch = JOIN_EPOCH
         self._set_target(member_id, target)
-        self._note(member_id, *self.kinds.of_member)
+        self._mark_unsaved(member_id, *self.kinds.of_member)
 
     def _update(self, member: AnyMember, request: AnyHeartbeat) -> bool:
         """Update the member from its heartbeat. Returns whether anything changed."""
@@ -308,9 +316,9 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         request.apply_to(member)
         if metadata == member.metadata:
             return False
-        self._grown(-size, host)
-        self._grown(member.nbytes, member.client_host)
-        self._note(member.member_id, self.kinds.member)
+        self._account_memory(-size, host)
+        self._account_memory(member.nbytes, member.client_host)
+        self._mark_unsaved(member.member_id, self.kinds.member)
         return True
 
     # ── leaving ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -323,7 +331,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
             member.epoch, member.heard_at, member.revoke_until = STATIC_LEAVE_EPOCH, now, NEVER
             member.state = ReconciliationState.STABLE
             self.roster.free_revoked(member)
-            self._note(member.member_id, self.kinds.current)
+            self._mark_unsaved(member.member_id, self.kinds.current)
         else:
             self.remove(member)
         self._update_epoch(now)
@@ -332,9 +340,9 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
     def remove(self, member: AnyMember) -> None:
         """Remove a member. Others get its partitions with the next assignment."""
         self.roster.remove(member)
-        self._grown(-member.nbytes, member.client_host)
+        self._account_memory(-member.nbytes, member.client_host)
         self._set_target(member.member_id, None)
-        self._note(member.member_id, *self.kinds.of_member)
+        self._mark_unsaved(member.member_id, *self.kinds.of_member)
         self._changed, self._seen_version = True, -1
         self._wake_by(0.0)
 
@@ -346,7 +354,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         if self._changed:
             self._changed = False
             self.epoch = self._next_epoch()
-            self._note_group()
+            self._mark_group_unsaved()
         if self.epoch == self.assignment_epoch or self._computing or not self.live:
             return
         if now < self._assign_at:
@@ -393,8 +401,8 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         if target is not None:
             self.target_assignment[member_id] = target
         if before != target:
-            self._grown(PARTITION_BYTES * (len(target or ()) - len(before or ())))
-            self._note(member_id, self.kinds.member_target)
+            self._account_memory(PARTITION_BYTES * (len(target or ()) - len(before or ())))
+            self._mark_unsaved(member_id, self.kinds.member_target)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -437,18 +445,18 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         """Use the group again, because it could not be deleted."""
         self._refusal = 0
 
-    # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
+    # ── stored records ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _note(self, detail: str, *kinds: int) -> None:
+    def _mark_unsaved(self, detail: str, *kinds: int) -> None:
         self._journal.note(*(RecordName(kind, detail) for kind in kinds))
 
-    def _note_group(self) -> None:
+    def _mark_group_unsaved(self) -> None:
         self.since_ms = self._coordinator.wall_ms()
         self._journal.note(RecordName(self.kinds.group))
 
     @property
     def keys(self) -> list[bytes]:
-        """The keys of all records that the log may have of it."""
+        """The keys of all records that the log may have for this group."""
         return [self.records.encode_key(self.name, name) for name in sorted(self._names())]
 
     def _names(self) -> set[RecordName]:
@@ -473,7 +481,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         member, current = self.roster.get(detail), kind == self.kinds.current
         if member is None:
             return None
-        return {field: getattr(member, field) for field in RECORDED} | self._member_body(member, current)
+        return {field: getattr(member, field) for field in COMMON_MEMBER_FIELDS} | self._member_body(member, current)
 
     def take_record(self, name: RecordName, body: Mapping[str, Any], now: float) -> None:
         """Fill the group from one of its records. They may come in any order.
@@ -490,15 +498,15 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
             raise DecodeError(f"an inconsistent record of group {self.name}: {bad}") from bad
 
     def forget_members(self) -> None:
-        """Give their memory back: another group has its name now."""
+        """Remove all members and release their memory, because another group has replaced this one."""
         for member in list(self.roster):
             self.roster.remove(member)
-            self._grown(-member.nbytes, member.client_host)
+            self._account_memory(-member.nbytes, member.client_host)
 
     def restore_target(self, member_id: str, target: frozenset[AnyUnit]) -> None:
-        """A member's target assignment was read from the log."""
+        """Restore a member's target assignment from the log."""
         self.target_assignment[member_id] = target
-        self._grown(PARTITION_BYTES * len(target))
+        self._account_memory(PARTITION_BYTES * len(target))
 
     def restore_member(self, member_id: str, fields: Mapping[str, Any], now: float) -> None:
         """Restore some of a member's fields from the log.
@@ -507,14 +515,14 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         if member is None:
             member = self._new_member(member_id)
         else:
-            self._grown(-member.nbytes, member.client_host)
+            self._account_memory(-member.nbytes, member.client_host)
         for name, value in fields.items():
             setattr(member, name, value)
         member.heard_at = now
         if member.revoking:
             member.revoke_until = now + self.settings.session_s
         self.roster.add(member)
-        self._grown(member.nbytes, member.client_host)
+        self._account_memory(member.nbytes, member.client_host)
         self._wake_by(now + self.settings.session_s)
 
 
@@ -528,12 +536,13 @@ class AssignedGroupSettings:
     CONFIGS: ClassVar[Mapping[str, tuple[str, int]]] = {}
     """For each per-group config, the setting that it overrides and the divisor that converts its unit."""
     session_s: float = 45.0
-    """How long a member may be silent."""
+    """The session timeout."""
     heartbeat_s: float = 5.0
     interval_s: float = 1.0
     """How long after an assignment the next one is computed at the earliest."""
     max_size: int = 2_000
-    """Members. Kafka sets no limit by default; every new member changes the records of all others here too."""
+    """The maximum number of members. Kafka has no default limit, but each new member changes the records of all
+    others."""
     member_bytes_max: int = 2 << 20
     """The maximum size of a member's subscription, in characters: enough for 20,000 topic names."""
 
@@ -550,7 +559,7 @@ class AssignmentTask(Protocol[AnyUnit]):
 
     @property
     def size(self) -> int:
-        """Members and partitions together; the work grows with them."""
+        """The number of members plus partitions, as an estimate of the work."""
 
     def run(self) -> dict[str, frozenset[AnyUnit]]:
         """Compute the target assignment, by member ID."""
@@ -569,7 +578,7 @@ class AssignedGroupHost(Protocol):
         """The topic of this name, if it exists."""
 
     def topics_version(self) -> int:
-        """Another number whenever topics were created, deleted or got partitions."""
+        """Return a number that changes whenever a topic is created, deleted or given more partitions."""
 
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
         """The settings, overridden by this group's configs."""

@@ -64,7 +64,7 @@ class Group(OffsetsOwner):
         self._rebalance_at = 0.0
         """When a group that was loaded without a leader rebalances:
         after one session, as if the record still had the member that left."""
-        self.roster = Roster(self._grown)
+        self.roster = Roster(self._account_memory)
         self.wake_at = NEVER
         """`tick` has nothing to do before this time. It may be too early, never too late."""
         self._left_topics = frozenset[str]()
@@ -87,17 +87,17 @@ class Group(OffsetsOwner):
         return bool(self.members)
 
     @property
-    def blank(self) -> bool:
+    def is_unsaved(self) -> bool:
         """Whether the group has no members, offsets or record, so that it can be dropped without loss."""
-        return self.idle and self.generation == 0 and not self.offsets.wanted
+        return self.is_deletable and self.generation == 0 and not self.offsets.wanted
 
     @property
-    def idle(self) -> bool:
+    def is_deletable(self) -> bool:
         """Whether the group has no members, pending members or offsets, so that it may be deleted."""
-        return self.unused and not self.offsets
+        return self.is_inactive and not self.offsets
 
     @property
-    def unused(self) -> bool:
+    def is_inactive(self) -> bool:
         """Whether the group has no members, no pending members, and no offsets that are being committed or deleted."""
         return self.state == EMPTY and not (self.roster.pending or self.offsets.in_flight or self.offsets.waiting)
 
@@ -192,7 +192,7 @@ class Group(OffsetsOwner):
         if self.state != PREPARING:
             self.prepare(Cause.JOINED, text, now)
             return
-        self._note(text)
+        self._mark_unsaved(text)
         if now < self._initial_until:  # members are still arriving: wait for the next one too
             self._initial_until = min(now + self._settings.initial_delay_s, self._deadline)
         self._complete_if_ready(now)
@@ -284,7 +284,7 @@ class Group(OffsetsOwner):
     def _longest_s(self) -> float:
         return max((member.rebalance_ms for member in self.roster), default=0) / 1000
 
-    def _note(self, text: str) -> None:
+    def _mark_unsaved(self, text: str) -> None:
         if self._rebalance is not None:
             self._rebalance.note(text)
 
@@ -309,7 +309,7 @@ class Group(OffsetsOwner):
     def _complete(self, now: float) -> None:
         """Begin a new generation with the members that have joined."""
         for member in [m for m in self.roster if m.on_joined is None and m.instance_id is None]:
-            self._note(f"member {short_name(member.member_id)} did not rejoin in time")
+            self._mark_unsaved(f"member {short_name(member.member_id)} did not rejoin in time")
             self._forget(member)
         joined = [member for member in self.roster if member.on_joined is not None]
         if self.roster.members and not joined:  # only static members, and none has joined: their sessions decide
@@ -453,7 +453,7 @@ class Group(OffsetsOwner):
         if self.state in (STABLE, COMPLETING):
             self.prepare(cause, text, now)
         else:
-            self._note(text)
+            self._mark_unsaved(text)
             self._complete_if_ready(now)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────

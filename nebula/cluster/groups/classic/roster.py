@@ -26,7 +26,7 @@ class Roster:
     def __init__(self, grown: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
         """`grown` is called with the number of bytes by which the members' memory grows or shrinks,
         and with the client's address."""
-        self._grown = grown
+        self._account_memory = grown
         self.members: dict[str, GroupMember] = {}
         self.pending: dict[str, float] = {}
         """Member ids that were given out and not used yet (KIP-394) -> when they expire."""
@@ -71,7 +71,7 @@ class Roster:
         if member.instance_id is not None:
             self._static[member.instance_id] = member.member_id
         self.nbytes += member.nbytes
-        self._grown(MEMBER_BYTES + member.nbytes + len(member.assignment), member.client_host)
+        self._account_memory(MEMBER_BYTES + member.nbytes + len(member.assignment), member.client_host)
         self._count(member.protocols, 1)
 
     def remove(self, member: GroupMember) -> None:
@@ -79,19 +79,19 @@ class Roster:
         if member.instance_id is not None:
             self._static.pop(member.instance_id, None)
         self.nbytes -= member.nbytes
-        self._grown(-(MEMBER_BYTES + member.nbytes + len(member.assignment)), member.client_host)
+        self._account_memory(-(MEMBER_BYTES + member.nbytes + len(member.assignment)), member.client_host)
         self._count(member.protocols, -1)
 
     def assign(self, assignments: Mapping[str, bytes]) -> None:
         """Set what each member reads; `assignments` has it by member id."""
         for member in self:
             before, member.assignment = len(member.assignment), assignments.get(member.member_id, b"")
-            self._grown(len(member.assignment) - before, member.client_host)
+            self._account_memory(len(member.assignment) - before, member.client_host)
 
     def update(self, member: GroupMember, request: JoinRequest) -> None:
         """Update a member from its new JoinGroup request."""
         before = member.nbytes
-        self._grown(-(MEMBER_BYTES + before + len(member.assignment)), member.client_host)
+        self._account_memory(-(MEMBER_BYTES + before + len(member.assignment)), member.client_host)
         self._count(member.protocols, -1)
         member.client_id, member.client_host = request.client_id, request.client_host
         member.session_ms, member.rebalance_ms, member.protocols = (
@@ -102,7 +102,7 @@ class Roster:
         member.line = request.line
         self._count(member.protocols, 1)
         self.nbytes += member.nbytes - before
-        self._grown(MEMBER_BYTES + member.nbytes + len(member.assignment), member.client_host)
+        self._account_memory(MEMBER_BYTES + member.nbytes + len(member.assignment), member.client_host)
 
     def rename(self, member: GroupMember, member_id: str) -> None:
         """Give a static member a new id. It keeps its place in the order of members."""

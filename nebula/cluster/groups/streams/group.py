@@ -272,7 +272,7 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
 
     def adopt(self, topology: StreamsTopology) -> None:
         """Set the topology that the members run."""
-        self._grown(topology.nbytes - (self.topology.nbytes if self.topology is not None else 0))
+        self._account_memory(topology.nbytes - (self.topology.nbytes if self.topology is not None else 0))
         self.topology, self._brought, self._seen_version = topology, None, -1
 
     def remove(self, member: StreamsMember) -> None:

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.http.api import following
+from nebula.broker.http.api import next_line
 from nebula.broker.http.console import console, transactions
 from nebula.broker.http.console.console_users import ConsoleUsers
 from nebula.broker.http.console.schedules import ScheduleHandlers
@@ -120,10 +120,10 @@ class PermissionTests(AccessCase):
         """If this failed, a user who loses READ, but may still write, would keep seeing new records."""
         allow_only(self.node, "read topic orders")
         lines = self.console.records(SEARCH | {"live": ["1"]}, ALICE)
-        self.assertFalse(finish(self.node, following(lines))["searched"]["done"])
+        self.assertFalse(finish(self.node, next_line(lines))["searched"]["done"])
         allow_all_but(self.node, "read topic orders")
         append(self.node, "orders", b"secret")
-        self.assertIn("alice read topic orders", finish(self.node, following(lines))["searched"]["why"])
+        self.assertIn("alice read topic orders", finish(self.node, next_line(lines))["searched"]["why"])
 
     def test_events_need_the_permission_to_describe_the_cluster(self):
         """If this failed, a user of topics would see the events of everything, or a scraper would need an ACL."""

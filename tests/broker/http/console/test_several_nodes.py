@@ -1,4 +1,4 @@
-"""The console of one node shows what only the others have, also while leaders move."""
+"""One node's console shows the data of other nodes, also while leaders move."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ TIER = "full"
 
 
 class SeveralTests(SeveralCase):
-    """Two real nodes in this process, looked at through the first."""
+    """Two real nodes in this process. The tests use the first one's console."""
 
-    async def test_what_is_elsewhere(self) -> None:
-        """Broken: a node's console knows only what is on that node: its records, its groups, its past."""
+    async def test_data_of_other_nodes(self) -> None:
+        """If this failed, a console would show only its own node's records, groups and history."""
         await self.act("topic-create", topic="one", partitions=2, replicas=1)
         for index in (0, 1):
             await self.act("publish", topic="one", value=f"v{index}", partition=index)
@@ -26,16 +26,14 @@ class SeveralTests(SeveralCase):
             await self.act("group-reset", group=name, topic="one", to="latest")
             coordinators.add(await self.coordinator(name))
         self.assertEqual(coordinators, {"n1", "n2"})
-        past = await self.get("history", at="-1")
-        self.assertEqual((past["gaps"], past["map"]["nodes"]), ([], ["n1", "n2"]))
-        while (await self.get("cluster"))["verdict"][
-            "text"
-        ] != "Everything works. With 2 nodes, the cluster cannot tolerate a failure.":
+        history = await self.get("history", at="-1")
+        self.assertEqual((history["gaps"], history["map"]["nodes"]), ([], ["n1", "n2"]))
+        healthy = "Everything works. With 2 nodes, the cluster cannot tolerate a failure."
+        while (await self.get("cluster"))["verdict"]["text"] != healthy:
             await pause(self.cluster.node.clock, 0.05)  # a replica may be late for a moment
 
     async def test_while_leaders_move(self) -> None:
-        """Broken: who acts while the controller or a coordinator moves is refused,
-        and has to press the button again."""
+        """If this failed, an action would be refused while the controller or a coordinator moves."""
         await self.act("topic-create", topic="one", partitions=2)
         await self.have_groups()
         for name, body in (

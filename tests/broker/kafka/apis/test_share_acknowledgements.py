@@ -376,4 +376,4 @@ class MembershipTests(QueueTestCase):
         """If this failed, a share group with members would count as unused until its topic exists."""
         self.node.submit(DeleteTopic("t"))
         self.assert_ok(self.join())
-        self.assertFalse(self.node.groups.shard("g").groups["g"].unused)
+        self.assertFalse(self.node.groups.shard("g").groups["g"].is_inactive)

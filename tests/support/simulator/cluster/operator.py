@@ -28,7 +28,7 @@ BUSY = {"segment.bytes": "1024", "min.cleanable.dirty.ratio": "0.01", "delete.re
 class Operator(User):
     """Somebody who changes topics all the time: an `OperatedCluster`."""
 
-    most_partitions, smaller = 6, 48
+    max_partitions, size_divisor = 6, 48
     kept_partitions = 3
     operations = OPERATIONS
 

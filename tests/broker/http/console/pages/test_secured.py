@@ -1,4 +1,4 @@
-"""The console of a secured cluster: what it offers to copy works as it stands."""
+"""The commands that a secured cluster's console offers for copying run without changes."""
 
 from __future__ import annotations
 
@@ -22,9 +22,8 @@ NEEDS = ("chromium", "kcat")
 class SecuredTests(BrowserTestCase):
     """One node, whose clients need TLS and a login."""
 
-    def test_what_is_copied(self) -> None:
-        """Broken: "Copy as…" gives lines for an open cluster,
-        and whoever tries them is refused without a word about why."""
+    def test_copied_commands_run(self) -> None:
+        """If this failed, "Copy as…" would give commands without credentials, which the cluster refuses."""
         need("kcat")
         cluster = shared(__name__, 1, secured=True)
         assert cluster.login is not None and cluster.trusted is not None
@@ -35,17 +34,22 @@ class SecuredTests(BrowserTestCase):
             client.publish("news", "k1", "hello from the console")
         credentials = {"username": user, "password": password}
         address = f"http://127.0.0.1:{Ports.of(cluster.port('n1')).http}/#/topics/news"
-        looked = Looked(address, http_credentials=credentials)
-        self.addCleanup(looked.page.close)
-        looked.page.get_by_role("button", name="Copy as…").click()
-        looked.page.locator("dialog .command").nth(3).wait_for()
-        command, kcat, program, sql = looked.page.locator("dialog .command code").all_inner_texts()
+        tab = Looked(address, http_credentials=credentials)
+        self.addCleanup(tab.page.close)
+        tab.page.get_by_role("button", name="Copy as…").click()
+        tab.page.locator("dialog .command").nth(3).wait_for()
+        command, kcat, program, sql = tab.page.locator("dialog .command code").all_inner_texts()
         folder = Path(self.mktemp())
         folder.mkdir()
         shutil.copy(cluster.trusted, folder / "ca.pem")
         (folder / f"{user}.password").write_text(f"{password}\n")
         (folder / f"{user}.password").chmod(0o600)
-        places = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(folder.absolute())}
-        for words in (["sh", "-c", command], ["sh", "-c", kcat], [sys.executable, "-c", program], ["sh", "-c", sql]):
-            ran = subprocess.run(words, cwd=folder, env=places, capture_output=True, text=True, timeout=60)
-            self.assertIn("hello from the console", ran.stdout, f"{words}: {ran.stderr}")
+        environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}", "HOME": str(folder.absolute())}
+        for arguments in (
+            ["sh", "-c", command],
+            ["sh", "-c", kcat],
+            [sys.executable, "-c", program],
+            ["sh", "-c", sql],
+        ):
+            result = subprocess.run(arguments, cwd=folder, env=environment, capture_output=True, text=True, timeout=60)
+            self.assertIn("hello from the console", result.stdout, f"{arguments}: {result.stderr}")
