@@ -24,12 +24,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from itertools import cycle, islice
 from typing import Any
 
 from nebula.testing.watched import WatchedCluster
 
 BATCH, LINGER_MS, WARM_UP, SLICE = 256 << 10, 5, 3000, 10_000
 PARTITIONS = 3
+KEYS: list[bytes | None] = [b"key-%d" % number for number in range(1000)] if "--keys" in sys.argv else [None]
 Timed = tuple[int, float, float]
 """Records, seconds, CPU seconds."""
 
@@ -40,9 +42,14 @@ def timed(count: int, work: Callable[[], object]) -> Timed:
     return count, time.perf_counter() - began, time.process_time() - cpu
 
 
-def slices(count: int, value: bytes) -> Iterator[list[tuple[None, bytes]]]:
+def keys(count: int) -> Iterator[bytes | None]:
+    return islice(cycle(KEYS), count)
+
+
+def slices(count: int, value: bytes) -> Iterator[list[tuple[bytes | None, bytes]]]:
+    rows = [(key, value) for key in keys(SLICE)]
     for first in range(0, count, SLICE):
-        yield [(None, value)] * min(SLICE, count - first)
+        yield rows[: count - first]
 
 
 def nebula(at: str, topic: str, what: str, count: int, value: bytes, each: bool) -> Timed:
@@ -52,7 +59,7 @@ def nebula(at: str, topic: str, what: str, count: int, value: bytes, each: bool)
 
         def publish(number: int) -> None:
             if each:
-                futures = [client.publish_later(topic, None, value) for _ in range(number)]
+                futures = [client.publish_later(topic, key, value) for key in keys(number)]
                 for future in futures:
                     future.result(120)
             else:
@@ -92,8 +99,8 @@ def twisted(at: str, topic: str, what: str, count: int, value: bytes, each: bool
         async def publish(number: int) -> None:
             if each:
                 waiting = []
-                for _ in range(number):
-                    waiting.append(client.publish(topic, None, value))
+                for key in keys(number):
+                    waiting.append(client.publish(topic, key, value))
                     if len(waiting) == SLICE:
                         await defer.gatherResults(waiting)
                         waiting = []
@@ -147,7 +154,7 @@ def kafka_python(at: str, topic: str, what: str, count: int, value: bytes, _each
     )
 
     def publish(number: int) -> None:
-        futures = [producer.send(topic, value) for _ in range(number)]
+        futures = [producer.send(topic, value, key) for key in keys(number)]
         producer.flush()
         for future in futures:
             future.get(1)
@@ -179,7 +186,7 @@ def aiokafka(at: str, topic: str, what: str, count: int, value: bytes, _each: bo
         await producer.start()
         for number in (WARM_UP, count):
             began, cpu = time.perf_counter(), time.process_time()
-            waiting = [await producer.send(topic, value) for _ in range(number)]
+            waiting = [await producer.send(topic, value, key) for key in keys(number)]
             await producer.flush()
             await asyncio.gather(*waiting)
         result = count, time.perf_counter() - began, time.process_time() - cpu
@@ -212,8 +219,8 @@ def confluent(at: str, topic: str, what: str, count: int, value: bytes, _each: b
             nonlocal acked
             acked += error is None
 
-        for _ in range(number):
-            producer.produce(topic, value, on_delivery=told)
+        for key in keys(number):
+            producer.produce(topic, value, key, on_delivery=told)
             producer.poll(0)
         producer.flush(120)
         if acked != number:
@@ -236,6 +243,7 @@ CLIENTS: dict[str, tuple[Callable[..., Timed], bool]] = {
 
 def measure(name: str, at: str, topic: str, what: str, count: int, size: int) -> dict[str, float]:
     argv = [sys.executable, __file__, "--one", json.dumps([name, at, topic, what, count, size])]
+    argv += ["--keys"] if any(KEYS) else []
     done = subprocess.run(argv, capture_output=True, text=True, timeout=300)
     if done.returncode:
         raise SystemExit(f"{name} {what}: {done.stderr[-2000:]}")
@@ -251,11 +259,15 @@ def one(ask: str) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter, allow_abbrev=False
+    )
     parser.add_argument("--records", type=int, default=50_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--sizes", default="100,1000")
     parser.add_argument("--clients", default=",".join(CLIENTS))
+    parser.add_argument("--keys", action="store_true", help="give the records 1,000 different keys")
+    parser.add_argument("--publish-only", action="store_true")
     parser.add_argument("--memory", action="store_true", help="one node in memory instead of three real ones")
     parser.add_argument("--one", help=argparse.SUPPRESS)
     ask = parser.parse_args()
@@ -288,7 +300,7 @@ def rounds(ask: argparse.Namespace, names: list[str], at: str, fresh: Callable[[
             for name in names[turn % len(names) :] + names[: turn % len(names)]:
                 topic = f"bench-{name}-{size}-{turn}"
                 fresh(topic)
-                for what in ("publish", "consume"):
+                for what in ("publish",) if ask.publish_only else ("publish", "consume"):
                     if ask.memory and (name, what) == ("confluent", "consume"):
                         continue  # it asks for a coordinator, which the node in memory has not got
                     found = measure(name, at, topic, what, ask.records, size)

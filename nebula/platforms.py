@@ -364,6 +364,7 @@ SIGKILL = 9
 MACOS_OPEN_MAX = 10_240
 """macOS reports an unlimited hard limit of open files, and grants this many."""
 WINDOWS_WAIT_S = 0.2
+MADV_WIPEONFORK = 18
 
 
 def raise_open_files() -> int:
@@ -388,6 +389,22 @@ def mapped_buffer(size: int) -> mmap.mmap:
     with suppress(OSError):  # a kernel without transparent huge pages
         buffer.madvise(mmap.MADV_HUGEPAGE, 0, (size + size // 32) // huge_page * huge_page)  # wastes at most 3 %
     return buffer
+
+
+@cache
+def fork_marker(_pid: int) -> mmap.mmap | bytes:
+    """Memory whose first byte is 1 in this process and 0 in its children, also after a fork without Python's hooks.
+    Reading it saves a call of getpid(2). Without MADV_WIPEONFORK, the byte is always 0."""
+    if LINUX:
+        page = mmap.mmap(-1, 1, flags=mmap.MAP_PRIVATE)
+        try:
+            page.madvise(-1)
+        except OSError:  # an emulator that accepts invalid advice may ignore valid advice
+            with suppress(OSError):
+                page.madvise(MADV_WIPEONFORK)
+                page[0] = 1
+                return page
+    return b"\0"
 
 
 def resident_bytes(pid: int) -> int:

@@ -6,10 +6,10 @@ from __future__ import annotations
 import os
 import socket
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from functools import partial
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial, wraps
+from typing import Any, NamedTuple, ParamSpec, TypeVar
 
 from amqp.protocol import queue_declare_ok_t
 from kombu import Connection
@@ -50,17 +50,23 @@ GET_POLLS = 20
 """How often it looks for a fetched message between two checks of that length."""
 EVENT_QUEUE_PREFIX = "celeryev."
 MessageSource = TaskReader | PrivateReader | PrivateQueue
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
-@contextmanager
-def reporting_outages() -> Iterator[None]:
+def reporting_outages(method: Callable[P, T]) -> Callable[P, T]:
     """Raise an outage as a `ConnectionError`, which Celery retries. Other errors of the client pass unchanged."""
-    try:
-        yield
-    except ClientError as error:
-        if is_transient(error) or isinstance(error, ConnectError):
-            raise ConnectionError(str(error)) from error
-        raise
+
+    @wraps(method)
+    def call(*args: P.args, **more: P.kwargs) -> T:
+        try:
+            return method(*args, **more)
+        except ClientError as error:
+            if is_transient(error) or isinstance(error, ConnectError):
+                raise ConnectionError(str(error)) from error
+            raise
+
+    return call
 
 
 class ChannelConsumer(NamedTuple):
@@ -114,7 +120,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
     def prepare_queue_arguments(self, arguments: dict[str, Any], **options: Any) -> Any:
         return to_rabbitmq_queue_arguments(arguments, **options)
 
-    @reporting_outages()
+    @reporting_outages
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         """Declare a queue. Only a passive declaration counts its messages, because that takes several requests."""
         queue, namespace = queue or f"amq.gen-{uuid()}", self._namespace
@@ -144,7 +150,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             raise ChannelError(f"NOT_FOUND - no queue {queue!r}", (50, 10), "Channel.queue_declare", "404")
         return sum(queue_length(namespace.client, topic) for topic in topics.values())
 
-    @reporting_outages()
+    @reporting_outages
     def queue_bind(self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any) -> None:
         warn_ignored("binding arguments", options.get("arguments") or ())
         if not exchange:
@@ -158,14 +164,14 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
         else:
             self._namespace.bindings.add(binding)
 
-    @reporting_outages()
+    @reporting_outages
     def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", **_options: Any) -> None:
         if private := self._namespace.private_queues.get(queue):
             private.bindings = frozenset(each for each in private.bindings if each.routing_key != routing_key)
         else:
             self._namespace.bindings.remove(queue, exchange or "", routing_key or "")
 
-    @reporting_outages()
+    @reporting_outages
     def queue_purge(self, queue: str, **_options: Any) -> int:
         if private := self._namespace.private_queues.get(queue):
             return sum(1 for _job in iter(private.get, None))
@@ -173,7 +179,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             purge(self._namespace.client, each) for each in self._namespace.topics.existing_steps(queue).values()
         )
 
-    @reporting_outages()
+    @reporting_outages
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_options: Any) -> None:
         """Remove a queue's bindings and messages. Its topic stays."""
         if if_unused or if_empty:
@@ -184,7 +190,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
 
     # Messages.
 
-    @reporting_outages()
+    @reporting_outages
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **options: Any) -> None:
         namespace, kind, exchange = self._namespace, self._exchange_type(exchange), exchange or ""
         if kind == "fanout" and exchange.endswith(CONTROL_SUFFIX):
@@ -200,7 +206,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
                 "a mandatory message to the exchange %r with the key %r matches no queue", exchange, routing_key
             )
 
-    @reporting_outages()
+    @reporting_outages
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[..., object], consumer_tag: str, **options: Any
     ) -> None:
@@ -228,7 +234,7 @@ class KombuChannel(virtual.Channel):  # type: ignore[misc]
             self._turns.pop(consumer, None)
             consumer.reader.cancel()
 
-    @reporting_outages()
+    @reporting_outages
     def basic_get(self, queue: str, no_ack: bool = False, **_options: Any) -> virtual.Message | None:
         private = self._namespace.private_queues.get(queue)
         while True:
@@ -379,7 +385,7 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
             self._by_process[pid] = namespace_of(self.client)
         return self._by_process[pid]
 
-    @reporting_outages()
+    @reporting_outages
     def establish_connection(self) -> Any:
         self.namespace.client.nodes(timeout=self.client.connect_timeout)
         self._pid = os.getpid()
@@ -408,7 +414,7 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
     def _deliver_round(self) -> int:
         return sum(channel.deliver_one() for channel in list(self.channels))
 
-    @reporting_outages()
+    @reporting_outages
     def drain_events(self, connection: Any, timeout: float | None = None) -> None:
         """Deliver a message. :raises TimeoutError: none has arrived within `timeout` seconds."""
         began = time.monotonic()
@@ -425,7 +431,7 @@ class KombuTransport(virtual.Transport):  # type: ignore[misc]
         loop.add_reader(self._awake, self._on_woken)
         self.wake()
 
-    @reporting_outages()
+    @reporting_outages
     def _on_woken(self) -> None:
         self._wait(0)
         deadline = time.monotonic() + MAX_DELIVERY_S

@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from nebula.client.base import BaseClient
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
+FutureOutcome = tuple[asyncio.Future[Any], Callable[[Any], None], Any]
+"""The arguments of `_settle`."""
 
 
 def _from_core(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
@@ -42,24 +45,27 @@ def _settle(future: asyncio.Future[Any], settle: Callable[[Any], None], outcome:
         settle(outcome)
 
 
+def _settle_all(outcomes: list[FutureOutcome]) -> None:
+    for each in outcomes:
+        _settle(*each)
+
+
 class AsyncioRecord:
     """The `FutureTarget` of one record. Cancelling its future withdraws the record if it was not sent yet."""
 
     __slots__ = ("_session", "_topic", "future")
 
-    def __init__(self, session: ClientSession, topic: str) -> None:
+    def __init__(self, session: AsyncioSession, topic: str) -> None:
         self._session, self._topic = session, topic
         self.future: asyncio.Future[Published] = asyncio.get_running_loop().create_future()
         self.future.add_done_callback(self._done)
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        _from_core(
-            self.future, _settle, self.future, self.future.set_result, {"partition": partition, "offset": offset}
-        )
+        self._session.settle_soon(self.future, self.future.set_result, {"partition": partition, "offset": offset})
 
     def failed(self, _index: int, error: ClientError) -> None:
         self._session.claim(error)
-        _from_core(self.future, _settle, self.future, self.future.set_exception, without_traceback(error))
+        self._session.settle_soon(self.future, self.future.set_exception, without_traceback(error))
 
     def refused(self, error: ClientError) -> None:
         raise error
@@ -103,6 +109,21 @@ class AsyncioSession(ClientSession):
 
     def target(self, topic: str) -> AsyncioRecord:
         return AsyncioRecord(self, topic)
+
+    @cached_property
+    def _due(self) -> dict[asyncio.AbstractEventLoop, list[FutureOutcome]]:
+        return {}
+
+    def settle_soon(self, future: asyncio.Future[Any], settle: Callable[[Any], None], outcome: Any) -> None:
+        """Settle a record's future from the core. Its event loop is woken once for all records of a response."""
+        if not self._due:
+            self.core.loop.soon(self._send_due)
+        self._due.setdefault(future.get_loop(), []).append((future, settle, outcome))
+
+    def _send_due(self) -> None:
+        while self._due:
+            outcomes = self._due.popitem()[1]
+            _from_core(outcomes[0][0], _settle_all, outcomes)
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

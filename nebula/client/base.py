@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from functools import cached_property, partial, wraps
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, cast
@@ -41,7 +41,6 @@ from nebula.client.workers.methods import WorkerMethods
 from nebula.compat.arguments import renamed_argument
 from nebula.compat.letter_hook import PASSING, take_letter
 from nebula.errors.client import (
-    ClientClosed,
     ClientError,
     MadeBeforeFork,
     TransactionMisuse,
@@ -227,7 +226,7 @@ class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, Block
         host = self._host.live
         core = host.core
         if timeout is None and not host.holds_back:
-            return _handed_over(host, core.publisher.publish_now, topic, record)
+            return _handed_over(host, partial(host.schedule, core.publisher.publish_now), topic, record)
         try:
             row = core.producer.prepared(*record)
         except ClientError as wrong:
@@ -286,19 +285,19 @@ class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, Block
         host = self._host.live
         core = host.core
         host.delay_exit()
-        if host.holds_back and (core.publisher or core.producer.held >= core.settings.buffer_bytes):
+        if host.must_wait_for_space():
             await host.run(core.publisher.room_by, None)
         record = key, value, partition, headers, timestamp_ms
         if at is not None or schedule_id is not None or cron is not None or zone is not None or every is not None:
             options = RuleOptions(cron, zone, every)
             return self._schedule(
-                topic, record, at, schedule_id, options, partial(_handed_over, host, core.publisher.publish)
+                topic, record, at, schedule_id, options, partial(_handed_over, host, host.publish_later)
             )
         if self._tracer is None:
-            return _handed_over(host, core.publisher.publish, topic, record)
+            return _handed_over(host, host.publish_later, topic, record)
         with self._tracer.send(topic, value is None) as span:
             record = key, value, partition, span.headers(headers), timestamp_ms
-            return span.until(_handed_over(host, core.publisher.publish, topic, record))
+            return span.until(_handed_over(host, host.publish_later, topic, record))
 
     @checked_call
     def transaction(self, records: Any = None, *, timeout: float | None = None) -> BlockT:
@@ -534,16 +533,12 @@ def _publish_rows(
 
 
 def _handed_over(host: ClientHost, accept: Callable[..., object], topic: str, record: tuple[Any, ...]) -> Any:
-    """Hand a record to the core and return its future.
-    A failure also fails its transaction, since the future may be ignored."""
+    """Hand a record to the core and return its future."""
     target, producer = host.target(topic), host.core.producer
     try:
-        host.schedule(accept, topic, producer.prepared(*record), target)
+        accept(topic, producer.prepared(*record), target)
     except ClientError as error:
-        target.refused(error)
-        if producer.transactions is not None:
-            with suppress(ClientClosed):
-                host.schedule(producer.spoil, error)
+        host.refuse(target, error)
     return target.future
 
 

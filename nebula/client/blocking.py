@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import sys
+import time
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import AbstractContextManager
+from functools import update_wrapper
+from math import floor
+from os import getpid
 from typing import TYPE_CHECKING, Any, Self, TypeVar, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
-from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by
+from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by, refuse_await
+from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.membership.group import GroupConsumer
-from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.batches import MAX_RECORD, Published, outgoing
+from nebula.client.core.records.building import PER_RECORD
+from nebula.client.futures import FutureRecord, PublishFuture
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientClosed, ClientError
 
 if TYPE_CHECKING:
     import ssl
@@ -26,6 +34,7 @@ if TYPE_CHECKING:
     from nebula.client.options import SettingArguments
 
 T = TypeVar("T")
+RECORD_OPTIONS = frozenset(("partition", "headers", "timestamp_ms"))
 
 
 class ClosedByWith(Blocks):
@@ -81,6 +90,58 @@ class Records(BaseRecords, ClosedByWith):
         __aiter__ = ClosedByWith.__aenter__
 
 
+def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap `publish_later`, so that a record for the open inbox needs no further call.
+
+    The wrapper inlines `PublishInbox.is_open` and `add`. `general` opens inboxes, waits, traces and schedules.
+    """
+
+    def publish_later(
+        self: Any, /, topic: Any = REQUIRED, key: Any = None, value: Any = REQUIRED, *extra: Any, **more: Any
+    ) -> Any:
+        inbox = self._inbox
+        try:
+            fields = inbox.topics[topic]
+            is_open = (
+                inbox.calls[-1][0] is inbox
+                and inbox.free_bytes > 0
+                and (inbox.fork_marker[0] or inbox.process == getpid())
+            )
+        except (AttributeError, LookupError, TypeError):  # no inbox, a new or an invalid topic, or no submitted call
+            is_open = False
+        if not is_open or extra or value is REQUIRED or (more and not RECORD_OPTIONS.issuperset(more)):
+            refuse_await(self, "publish_later", sys._getframe(1))
+            try:
+                future = general(self, *(() if topic is REQUIRED else (topic, key, value)), *extra, **more)
+            except (ClientError, KeyboardInterrupt) as error:
+                raise raised_by(self, error)  # noqa: B904  # it is the same error
+            self._inbox = self._host.live.inbox if self._tracer is None else None
+            return future
+        future, now_ms = PublishFuture(), floor(time.time() * 1000.0)
+        try:
+            if (
+                type(value) is bytes
+                and (key is None or type(key) is bytes)
+                and not more
+                and (size := len(value) + (len(key) + PER_RECORD if key else PER_RECORD)) <= MAX_RECORD
+            ):
+                fields += (key, value, (), now_ms), size, None, future
+            else:
+                row, size, partition = outgoing(
+                    key, value, more.get("partition"), more.get("headers", ()), more.get("timestamp_ms"), now_ms
+                )
+                fields += row, size, partition, future
+            inbox.free_bytes -= size
+            if inbox.is_taken and not inbox.thread.submit(inbox.take):
+                raise ClientClosed()
+        except ClientError as error:
+            self._host.live.refuse(FutureRecord(inbox.outcomes, future), error)
+        return future
+
+    update_wrapper(publish_later, general)
+    return publish_later
+
+
 @adapted(immediate)
 class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager[None, None]], ClosedByWith):
     """A client of a Nebula or Kafka cluster.
@@ -118,6 +179,10 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
         :raises nebula.errors.InvalidRequest: something is not an address, or a setting is not valid.
         """
         self._host = ClientSession(*cluster(brokers, port, seeds, dict(settings)), tls_context(ssl_context))
+
+    if not TYPE_CHECKING:
+        _inbox = None
+        publish_later = _appending_to_inbox(immediate(BaseClient.publish_later))
 
     @classmethod
     def at(cls, brokers: str, **settings: Unpack[SettingArguments]) -> NebulaClient:

@@ -286,9 +286,8 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
 
     @wraps(method)
     def call(self: Any, /, *args: Any, **more: Any) -> Any:
-        if run is at_once and _is_awaited(sys._getframe(1)):
-            hint = "; the asyncio client is nebula.client.aio.Client" if isinstance(self, Blocks) else ""
-            raise TypeError(f"{method.__name__} returns its result without `await`{hint}")
+        if run is at_once:
+            refuse_await(self, method.__name__, sys._getframe(1))
         try:
             result = method(self, *(args if arguments is None else arguments(args, more)), **more)
             return result if run is None else run(result)
@@ -302,13 +301,15 @@ def checked_call(method: F, run: Callable[[Any], Any] | None = None) -> F:
     return cast(F, call)
 
 
-def _is_awaited(caller: FrameType) -> bool:
-    """Whether the caller awaits its call.
+def refuse_await(owner: object, name: str, caller: FrameType) -> None:
+    """Raise a TypeError if the caller awaits its call of a blocking method.
     Python itself would raise the error only after a record has been published."""
     if not caller.f_code.co_flags & inspect.CO_COROUTINE:
-        return False
+        return
     coming = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]
-    return next((each for each in coming if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]
+    if next((each for each in coming if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]:
+        hint = "; the asyncio client is nebula.client.aio.Client" if isinstance(owner, Blocks) else ""
+        raise TypeError(f"{name} returns its result without `await`{hint}")
 
 
 def _advice(method: Callable[..., Any], more: Mapping[str, Any]) -> str:

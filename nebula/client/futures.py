@@ -2,47 +2,65 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.loop import Loop
-from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.batches import BatchTarget, Published
 from nebula.errors.client import ClientError
 
-_FUTURE_FIELDS = frozenset(vars(Future()))
+log = logging.getLogger("concurrent.futures")
+DoneCallback = Callable[[Future[Published]], object]
 
 
 class PublishFuture(Future[Published]):
-    """The result of one record. If the program drops a failed future without reading it, `unheard` gets the error.
+    """The result of one record.
 
-    The lock and lists of a `Future` cost more than publishing its record, and few records need them. So they are
-    created at their first use. `_early` decides the race with `resolve`: whichever sets it first, to None or to
-    the result, wins.
+    The lock and lists of a `Future` cost more than publishing its record. So they are created only for waiting,
+    cancelling and failing. Until then no lock is needed: the core sets `_offset` and then reads `_is_watched`, and the
+    program does the reverse, so at least one of them sees the other.
     """
 
+    _partition = -1
+    _offset: int | None = None
+    _has_fields = False
+    """Whether the fields of `Future` hold the state."""
+    _is_watched = False
+    """Whether it has those fields or `_callbacks`."""
+    _callbacks: list[DoneCallback] | None = None
+    """The callbacks that were added before it had the fields."""
     _heard = False
-    _unheard: Callable[[BaseException], object] | None = None
+    _unheard: Callable[[BaseException], object]
 
-    def __init__(self) -> None:
-        pass
+    if not TYPE_CHECKING:
+        __init__ = object.__init__
 
-    def __getattr__(self, name: str) -> Any:
-        if name not in _FUTURE_FIELDS:
-            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}", name=name, obj=self)
+    def _create_fields(self) -> None:
+        self._has_fields = self._is_watched = True
         fields, plain = self.__dict__, Future[Published]()
-        if (early := fields.setdefault("_early", None)) is not None:
-            plain.set_result(early)
+        if (offset := fields.setdefault("_early", self._offset)) is None:  # concurrent callers must agree
+            plain.add_done_callback(PublishFuture._run_callbacks)  # type: ignore[arg-type]  # it moves to `self`
+        else:
+            plain.set_result({"partition": self._partition, "offset": offset})
         for field, value in vars(plain).items():
             fields.setdefault(field, value)
-        return fields[name]
 
-    def resolve(self, result: Published) -> None:
-        if self.__dict__.setdefault("_early", result) is not result:
-            self._settle(self.set_result, result)
+    def _run_callbacks(self) -> None:
+        while self._callbacks:
+            try:
+                callback = self._callbacks.pop(0)
+            except IndexError:  # another thread has taken it
+                return
+            try:
+                callback(self)
+            except Exception:
+                log.exception("exception calling callback for %r", self)
 
     def reject(self, error: ClientError, unheard: Callable[[BaseException], object]) -> None:
-        self._unheard = unheard
+        """Fail. If the program drops the future without reading it, `unheard` gets the error."""
+        self._unheard, self.__class__ = unheard, FailedPublishFuture
         self._settle(self.set_exception, error)
 
     def _settle(self, settle: Callable[[Any], None], outcome: object) -> None:
@@ -53,31 +71,64 @@ class PublishFuture(Future[Published]):
             if self.cancelled():
                 self.set_running_or_notify_cancel()  # wakes `concurrent.futures.wait`
 
+    def done(self) -> bool:
+        return self._offset is not None if not self._has_fields else super().done()
+
+    def cancelled(self) -> bool:
+        return self._has_fields and super().cancelled()
+
     def result(self, timeout: float | None = None) -> Published:
-        early: Published | None = self.__dict__.get("_early")
-        if early is not None:
-            return early
+        if self._offset is not None and not self._has_fields:
+            return {"partition": self._partition, "offset": self._offset}
         self._heard = True
         return super().result(timeout)
 
     def exception(self, timeout: float | None = None) -> BaseException | None:
+        if self._offset is not None and not self._has_fields:
+            return None
         self._heard = True
         return super().exception(timeout)
 
-    def add_done_callback(self, fn: Callable[[Future[Published]], object]) -> None:
+    def add_done_callback(self, fn: DoneCallback) -> None:
         self._heard = True
-        super().add_done_callback(fn)
+        if self._has_fields:
+            return super().add_done_callback(fn)
+        self.__dict__.setdefault("_callbacks", []).append(fn)
+        self._is_watched = True
+        if self.done():
+            self._run_callbacks()
+
+
+class FailedPublishFuture(PublishFuture):
+    """The class of a future from its failure on. A finalizer would slow down the others."""
 
     def __del__(self) -> None:
-        if self._unheard is not None and not self._heard and not self.cancelled():
-            error = super().exception()
-            if error is not None:
-                self._unheard(error)
+        if not self._heard and self.done() and not self.cancelled() and (error := self.exception()) is not None:
+            self._unheard(error)
 
 
-class FutureOutcomes:
-    """Settles the futures of one client in order, outside the producer's own calls,
-    since their callbacks may publish."""
+class LazyField:
+    """A field of `Future` that a `PublishFuture` does not have yet. `__getattr__` would slow down all attributes."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, future: PublishFuture | None, _owner: type) -> Any:
+        if future is None:
+            return self
+        future._create_fields()
+        return future.__dict__[self._name]
+
+
+for _name in vars(Future()):
+    setattr(PublishFuture, _name, LazyField(_name))
+
+
+class FutureOutcomes(BatchTarget):
+    """The target of all records of one client that have futures. A record's index is its future.
+
+    It settles them in order, outside the producer's own calls, since their callbacks may publish.
+    """
 
     def __init__(
         self,
@@ -88,21 +139,26 @@ class FutureOutcomes:
         """`claim` is `ClientHost.claim`."""
         self.unheard, self._claim = unheard, claim
         self._loop = loop
-        self._due: list[tuple[PublishFuture, Published | ClientError]] = []
 
-    def add(self, future: PublishFuture, outcome: Published | ClientError) -> None:
-        if not self._due:
-            self._loop.soon(self._settle_all)
-        self._due.append((future, outcome))
+    def stored(self, future: PublishFuture, partition: int, offset: int) -> None:
+        self._loop.soon(self._resolve, [future], partition, offset)
 
-    def _settle_all(self) -> None:
-        due, self._due = self._due, []
-        for future, outcome in due:
-            if isinstance(outcome, dict):
-                future.resolve(outcome)
-            else:
-                self._claim(outcome)
-                future.reject(outcome, self.unheard)
+    def stored_all(self, futures: list[PublishFuture], partition: int, base: int) -> None:
+        self._loop.soon(self._resolve, futures, partition, base)
+
+    def failed(self, future: PublishFuture, error: ClientError) -> None:
+        self._claim(error)
+        self._loop.soon(future.reject, error, self.unheard)
+
+    @staticmethod
+    def _resolve(futures: list[PublishFuture], partition: int, base: int) -> None:
+        for offset, future in enumerate(futures, base):
+            future._partition = partition
+            future._offset = offset
+            if future._is_watched:
+                if future._has_fields:
+                    future._settle(future.set_result, {"partition": partition, "offset": offset})
+                future._run_callbacks()
 
 
 class FutureRecord:
@@ -110,15 +166,15 @@ class FutureRecord:
 
     __slots__ = ("_outcomes", "future")
 
-    def __init__(self, outcomes: FutureOutcomes) -> None:
+    def __init__(self, outcomes: FutureOutcomes, future: PublishFuture | None = None) -> None:
         self._outcomes = outcomes
-        self.future = PublishFuture()
+        self.future = future or PublishFuture()
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        self._outcomes.add(self.future, {"partition": partition, "offset": offset})
+        self._outcomes.stored(self.future, partition, offset)
 
     def failed(self, _index: int, error: ClientError) -> None:
-        self._outcomes.add(self.future, error)
+        self._outcomes.failed(self.future, error)
 
     def refused(self, error: ClientError) -> None:
         self.future.reject(error, self._outcomes.unheard)

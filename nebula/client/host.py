@@ -7,6 +7,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -16,7 +17,7 @@ from nebula.client.core.jobs.policy import is_transient
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.values import MAX_TIMEOUT_S
-from nebula.errors.client import ClientError, NoSuchTopic
+from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic
 
 if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
@@ -117,6 +118,21 @@ class ClientHost(ABC):
     def publish_one(self, topic: str, row: Outgoing, timeout: float | None) -> Awaitable[Published]:
         """Publish a record, and wait for its acknowledgement."""
         return self.published(partial(self.core.publisher.one, topic, row), timeout)
+
+    def publish_later(self, topic: str, row: Outgoing, target: FutureTarget) -> None:
+        """Hand a record to the core, ahead of all later calls. :raises ClientClosed: the core has stopped."""
+        self.schedule(self.core.publisher.publish, topic, row, target)
+
+    def refuse(self, target: FutureTarget, error: ClientError) -> None:
+        """Fail a record that cannot be handed to the core. Its transaction fails too: the future may be ignored."""
+        target.refused(error)
+        if self.core.producer.transactions is not None:
+            with suppress(ClientClosed):
+                self.schedule(self.core.producer.spoil, error)
+
+    def must_wait_for_space(self) -> bool:
+        """Whether a caller has to wait for buffer space before `publish_later`."""
+        return False
 
     def now(self) -> float:
         """The time on the core's clock. Unlike `Loop.now`, it is current even after the process has stalled."""

@@ -19,14 +19,15 @@ from nebula.client.checked_calls import at_once
 from nebula.client.core.client import Core
 from nebula.client.core.connections.network import Address
 from nebula.client.core.loop import Promise
-from nebula.client.core.producing.batches import Outgoing, Published
+from nebula.client.core.producing.batches import Outgoing, Published, topic_name
 from nebula.client.core.settings import Settings
 from nebula.client.direct_publish import MAX_WAIT_MS, DirectPublisher
 from nebula.client.futures import FutureOutcomes, FutureRecord
 from nebula.client.host import ClientHost, FutureTarget
+from nebula.client.inbox import PublishInbox
 from nebula.client.iothread import GaveUp, IOThread
 from nebula.client.lent_socket import LentSocket
-from nebula.errors.client import ClientClosed, DeliveryUnknown, MadeBeforeFork, TransactionMisuse
+from nebula.errors.client import ClientClosed, DeliveryUnknown, InvalidRecord, MadeBeforeFork, TransactionMisuse
 from nebula.errors.words import format_count
 
 if TYPE_CHECKING:
@@ -57,6 +58,8 @@ class ClientSession(ClientHost):
         self._forked = False
         self._unheard: list[BaseException] = []
         self._outcomes = FutureOutcomes(self.core.loop, self.unheard, self.claim)
+        self.inbox: PublishInbox | None = None
+        """The latest inbox, which may be closed."""
         self._direct = DirectPublisher(self.core, self.thread)
         self._successor: ClientSession | None = None
         self._succession = threading.Lock()
@@ -117,6 +120,31 @@ class ClientSession(ClientHost):
         except GaveUp as late:
             raise DeliveryUnknown(f"no acknowledgement within {patience:g} s") from late
 
+    def publish_later(self, topic: str, row: Outgoing, target: FutureTarget) -> None:
+        if topic.__class__ is not str:
+            try:
+                topic = topic_name(topic)
+            except InvalidRecord:  # the core reports it, through the future
+                return super().publish_later(topic, row, target)
+        inbox, handle = self.inbox, target.future if self.blocks else target
+        if inbox is None or not inbox.is_open:
+            inbox = PublishInbox(self.core, self.thread, self._outcomes if self.blocks else None, self._free_bytes())
+            inbox.add(topic, row, handle)
+            self.schedule(inbox)
+            self.inbox = inbox
+        elif not inbox.add(topic, row, handle):
+            raise ClientClosed()
+
+    def must_wait_for_space(self) -> bool:
+        return self._free_bytes() <= 0
+
+    def _free_bytes(self) -> int:
+        """The free buffer space. A callback in the I/O thread cannot wait, so the inbox does not count there."""
+        core, inbox = self.core, self.inbox
+        if inbox is None or inbox.is_accepted or threading.get_ident() == self.thread.ident:
+            return 0 if core.publisher else core.settings.buffer_bytes - core.producer.held
+        return inbox.free_bytes
+
     def target(self, topic: str) -> FutureTarget:
         return FutureRecord(self._outcomes)
 
@@ -160,7 +188,7 @@ class ClientSession(ClientHost):
         if between_turns and not core.cluster.closed:
             core.producer.close(MadeBeforeFork("the parent process publishes the record, and receives the result"))
             for call, args in calls:
-                if call == core.publisher.publish:
+                if call == core.publisher.publish or isinstance(getattr(call, "__self__", call), PublishInbox):
                     call(*args)
             core.loop.run(core.loop.now)
 

@@ -45,3 +45,8 @@ murmur2 = _fastest_murmur2()
 def partition_of(key: bytes, count: int) -> int:
     """The partition of a key among `count`: murmur2, its sign bit dropped."""
     return (murmur2(key, SEED) & 0x7FFFFFFF) % count
+
+
+def partitions_of(keys: list[bytes], count: int) -> list[int]:
+    """`partition_of` for many keys, without a call for each."""
+    return [(murmur2(key, SEED) & 0x7FFFFFFF) % count for key in keys]

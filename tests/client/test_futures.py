@@ -54,8 +54,24 @@ class FutureTests(SynchronousTestCase):
     def test_a_result_that_is_only_read_needs_no_lock(self):
         """If this failed, `publish_later` would take twice the CPU."""
         record = FutureRecord(self.outcomes)
+        future, seen = record.future, []
+        future.add_done_callback(lambda done: seen.append((done.done(), done.cancelled(), done.exception())))
         self.store(record)
-        self.assertEqual((record.future.result(), list(vars(record.future))), (RESULT, ["_early"]))
+        self.assertEqual((future.result(), seen), (RESULT, [(True, False, None)]))
+        self.assertEqual(vars(future).keys() & vars(futures.Future()), set())
+
+    def test_callbacks_run_once_in_order_for_each_outcome(self):
+        """If this failed, a callback would miss a failure or a cancellation, or its exception would stop the others."""
+        for end in (self.store, lambda it: it.failed(0, DeliveryTimeout()), lambda it: it.future.cancel()):
+            record, seen = FutureRecord(self.outcomes), []
+            record.future.add_done_callback(lambda _done: 1 / 0)
+            record.future.add_done_callback(lambda _done: seen.append(1))
+            self.assertRaises(TimeoutError, record.future.result, 0)
+            record.future.add_done_callback(lambda _done: seen.append(2))
+            with self.assertLogs("concurrent.futures"):
+                end(record)
+                self.store()
+            self.assertEqual((seen, self.unheard), ([1, 2], []))
 
     def test_only_an_error_that_nobody_has_read_is_reported(self):
         """If this failed, a record would be lost in silence, or the log would report what the program has handled."""

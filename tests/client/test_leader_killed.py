@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
+import signal
+import sys
 import threading
 
 from twisted.internet import defer, threads
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.client import direct_publish
 from nebula.testing.processes import ProcessCluster
 from tests.client.test_nebula_client import client
 from tests.client.test_real_reactor import DeferredCase
@@ -39,6 +43,37 @@ class BlockingTests(SynchronousTestCase):
             self.assertGreaterEqual(len(offsets), 600)
             self.assertEqual(offsets, sorted(set(offsets)))
             self.assertLessEqual(offsets[-1], len(offsets))  # the marker is the only other record
+
+    def test_publish_with_signals(self) -> None:
+        """If this failed, exceptions from a signal handler would lose, repeat or reorder records at a failover."""
+        armed: list[None] = []
+
+        def interrupt(_number: int, _frame: object) -> None:
+            if armed:
+                armed.clear()
+                raise KeyboardInterrupt
+
+        self.addCleanup(signal.signal, signal.SIGALRM, signal.signal(signal.SIGALRM, interrupt))
+        self.addCleanup(signal.setitimer, signal.ITIMER_REAL, 0)
+        for lone_publishes in (1, sys.maxsize):  # with and without direct requests
+            self.patch(direct_publish, "LONE_PUBLISHES", lone_publishes)
+            with ProcessCluster(3) as cluster, client(cluster) as nebula:
+                offsets = {0: nebula.publish("stars", None, "0", partition=0)["offset"]}
+                killer = threading.Thread(target=cluster.kill, args=(cluster.leader_of("stars", 0),))
+                for number in range(1, 600):
+                    if number == 300:
+                        killer.start()
+                    with contextlib.suppress(KeyboardInterrupt):
+                        if number % 5 == 0:
+                            armed.append(None)
+                            signal.setitimer(signal.ITIMER_REAL, number / 1e6)
+                        offsets[number] = nebula.publish("stars", None, str(number), partition=0)["offset"]
+                        armed.clear()
+                killer.join()
+                stored = [each.json() for each in nebula.consume("stars", 0, until_end=True)]
+                self.assertEqual(stored, sorted(set(stored)))
+                self.assertEqual([stored[offset] for offset in offsets.values()], list(offsets))
+                self.assertLess(len(offsets), 590)
 
     def test_read(self) -> None:
         """If this failed, a consumer would stop, double or leave out records when the leader dies."""

@@ -26,6 +26,8 @@ SIMULATED = re.compile(r"^from tests\.client\.(world|server|\w*coordinator|assig
 INTERNAL_JOBS = "it drives the internal classes of a worker; the checkout has the same test for today's"
 READS_POSITIONS = "a reset now reads the group's position first, for which the scripted broker has no response"
 FAILING = {
+    (EIGHTH, "test_futures.FutureTests.test_a_result_that_is_only_read_needs_no_lock"): "it lists private fields",
+    (SEVENTH, "test_futures.FutureTests.test_a_result_that_is_only_read_needs_no_lock"): "it lists private fields",
     (EIGHTH, "test_group_administration.ResetTests"): READS_POSITIONS,
     (EIGHTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (EIGHTH, "test_backlog.BacklogTests"): INTERNAL_JOBS,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Protocol, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.loop import NEVER, Loop, Promise
@@ -31,8 +31,18 @@ class Published(TypedDict):
 class Target(Protocol):
     """Receives the outcomes of records. `index` identifies a record among the target's records."""
 
-    def stored(self, index: int, partition: int, offset: int) -> None: ...
-    def failed(self, index: int, error: ClientError) -> None: ...
+    def stored(self, index: Any, partition: int, offset: int, /) -> None: ...
+    def failed(self, index: Any, error: ClientError, /) -> None: ...
+
+
+class BatchTarget:
+    """A target that can learn the outcome of a whole batch in one call."""
+
+    __slots__ = ()
+
+    def stored_all(self, indices: list[Any], partition: int, base: int, /) -> None:
+        """Like `stored`, for records at consecutive offsets."""
+        raise NotImplementedError
 
 
 class Publication(Promise[Published]):
@@ -60,7 +70,7 @@ class Publication(Promise[Published]):
         self.reject(error)
 
 
-class Publications(Promise[list[Published]]):
+class Publications(Promise[list[Published]], BatchTarget):
     """One promise for many records. It is settled when all of them are."""
 
     __slots__ = ("_error", "_left", "results", "topic")
@@ -83,7 +93,6 @@ class Publications(Promise[list[Published]]):
         self._settled(index, {"partition": partition, "offset": offset})
 
     def stored_all(self, indices: list[int], partition: int, base: int) -> None:
-        """Like `stored`, for records at consecutive offsets."""
         if not self.done:
             results = self.results
             for offset, index in enumerate(indices, base):
@@ -137,7 +146,7 @@ class OutgoingBatch:
         self.deadline = deadline
         self.rows: list[PlainRecord] = []
         self.targets: list[Target] = []
-        self.indices: list[int] = []
+        self.indices: list[Any] = []
         """Each record's index among its target's records.
         A separate list, because a tuple per record would burden the garbage collector."""
         self.size = 0
@@ -175,7 +184,7 @@ class OutgoingBatch:
     def stored(self, partition: int, base: int) -> None:
         """Report that the batch is committed at offset `base`."""
         first = self.targets[0] if self.targets else None
-        if base >= 0 and isinstance(first, Publications) and self.targets.count(first) == len(self.targets):
+        if base >= 0 and isinstance(first, BatchTarget) and self.targets.count(first) == len(self.targets):
             return first.stored_all(self.indices, partition, base)
         indices = self.indices
         for at, target in enumerate(self.targets):
@@ -340,6 +349,19 @@ def _or_invalid_record(check: Any, name: str, value: Any, *limits: int) -> Any:
         return check(name, value, *limits)
     except InvalidArgument as wrong:
         raise InvalidRecord(wrong.text) from wrong.__cause__
+
+
+class OutgoingColumns(NamedTuple):
+    """Records of one topic, as a list for each field, so that slices move them without a Python statement for each."""
+
+    rows: list[PlainRecord]
+    sizes: list[int]
+    partitions: list[int | None]
+    handles: list[Any]
+    """Each record's index for a shared target or, if there is none, its own target."""
+
+    def first(self, count: int) -> OutgoingColumns:
+        return OutgoingColumns(self.rows[:count], self.sizes[:count], self.partitions[:count], self.handles[:count])
 
 
 class PublishCall:

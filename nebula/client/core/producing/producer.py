@@ -3,17 +3,20 @@ until each one's deadline."""
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Sequence
 from functools import partial
+from itertools import accumulate
 from typing import Any, Protocol
 
-from nebula.client.core.connections.cluster import Cluster, error_without_remedy
+from nebula.client.core.connections.cluster import Cluster, KnownTopic, error_without_remedy
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.loop import NEVER, Alarm, Loop, Promise
 from nebula.client.core.producing.batches import (
     Outgoing,
     OutgoingBatch,
+    OutgoingColumns,
     PartitionQueue,
     Publication,
     Publications,
@@ -24,7 +27,7 @@ from nebula.client.core.producing.batches import (
     outgoing_rows,
     topic_name,
 )
-from nebula.client.core.producing.routes import Routes
+from nebula.client.core.producing.routes import RecordGroup, Routes
 from nebula.client.core.producing.schedules import find_schedule_topic, is_schedule
 from nebula.client.core.producing.sender import Sender
 from nebula.client.core.producing.transactions import ClientTransactions
@@ -167,6 +170,37 @@ class Producer:
                 latest[partition] = batch
             else:  # later records must not overtake one that waits for the topic's partitions
                 latest.clear()
+
+    def accept_columns(self, topic: str, records: OutgoingColumns, target: Target | None) -> int:
+        """Accept as many records as can go into batches now, and return their number. This refuses nothing: the caller
+        publishes the others one by one."""
+        known, highest = self._cluster.metadata.topics.get(topic), max(filter(None, records.partitions), default=0)
+        if known is None or known.error or highest >= len(known.leaders) or topic in self._unrouted:
+            return 0
+        if sum(records.sizes) > (free := self._settings.buffer_bytes - self.held):
+            records = records.first(bisect_right(list(accumulate(records.sizes)), free))
+        try:
+            self._reserve(sum(records.sizes))
+        except ClientError:
+            return 0
+        for partition, group in self.routes.topic(topic).split(known, records, self._settings.batch_bytes).items():
+            self._put_columns(known, partition, group, target)
+        self.pump_soon()
+        return len(records.rows)
+
+    def _put_columns(self, known: KnownTopic, partition: int | None, group: RecordGroup, target: Target | None) -> None:
+        (rows, sizes, handles), limit = group, self._settings.batch_bytes
+        totals, at = list(accumulate(sizes)), 0
+        while at < len(rows):
+            queue = self.routes.topic(known.name).queue_for(known, None, partition, limit)
+            batch = self._put(queue, rows[at], sizes[at], target or handles[at], handles[at])
+            end = bisect_right(totals, totals[at] + limit - batch.size, at + 1)
+            more = handles[at + 1 : end]
+            batch.rows += rows[at + 1 : end]
+            batch.targets += more if target is None else [target] * len(more)
+            batch.indices += more
+            batch.size += totals[end - 1] - totals[at]
+            at = end
 
     def _take_one(
         self, topic: str, row: Outgoing, target: Target, index: int, asked: bool = False

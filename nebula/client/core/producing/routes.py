@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from operator import itemgetter
+from typing import Any
+
 from nebula.client.core.connections.cluster import KnownTopic
 from nebula.client.core.connections.network import Environment
-from nebula.client.core.producing.batches import PartitionQueue
+from nebula.client.core.producing.batches import OutgoingColumns, PartitionQueue
 from nebula.errors.client import NoSuchTopic
 from nebula.model import TopicPartition
-from nebula.records.partitioner import partition_of
+from nebula.records.partitioner import partition_of, partitions_of
+from nebula.records.record import PlainRecord
+
+RecordGroup = tuple[list[PlainRecord], list[int], list[Any]]
+"""The rows, sizes and handles of the records for one partition."""
 
 
 class Route:
@@ -35,6 +43,27 @@ class Route:
         elif not 0 <= partition < count:
             raise NoSuchTopic(f"{self._topic}-{partition}: the topic has {count} partitions")
         return self._at(partition)
+
+    def split(self, known: KnownTopic, records: OutgoingColumns, batch_bytes: int) -> dict[int | None, RecordGroup]:
+        """Group records by partition, in order. The partition is None if any will do for all of them."""
+        rows, sizes, given, handles = records
+        keys: list[Any] = list(map(itemgetter(0), rows))
+        has_partitions, keyless = given.count(None) < len(rows), keys.count(None)
+        if keyless == len(rows) and not has_partitions:
+            return {None: (rows, sizes, handles)}
+        count = len(known.leaders)
+        if keyless or has_partitions:
+            sticky = self._keyless(known, batch_bytes).tp.partition
+            partitions = [
+                each if each is not None else sticky if key is None else partition_of(key, count)
+                for key, each in zip(keys, given, strict=True)
+            ]
+        else:
+            partitions = partitions_of(keys, count)
+        groups = defaultdict[int, list[Any]](list)
+        for partition, fields in zip(partitions, zip(rows, sizes, handles, strict=True), strict=True):
+            groups[partition].extend(fields)
+        return {partition: (group[::3], group[1::3], group[2::3]) for partition, group in groups.items()}
 
     def _at(self, partition: int) -> PartitionQueue:
         queue = self.queues.get(partition)
