@@ -36,10 +36,11 @@ Rules:
 10. An older release would ignore the journal and lose records, so it is not used before cluster level 5.
     A clean stop leaves it empty.
 
-The ring is created in the background and grows with the load, from 1 MiB to at most 64 MiB, so it neither slows a start
-nor fills a small disk. With less than about 16 MiB free, a node runs without a journal. A checkpoint begins when the
-ring is half full, or its oldest frame is 0.1 s old for each written partition: at least 1 s, at most 30 s. Each
-begins earlier by a random share, because all replicas get the same bytes, and their rings would fill together.
+The ring is created in the background and grows with the load, from 1 MiB to 64 MiB, so it neither slows a start nor
+fills a small disk. With more than 512 logs it grows further. With less than about 16 MiB free, a node runs without a
+journal. A checkpoint begins when the ring is half full, or its oldest frame is 0.1 s old for each written partition: at
+least 1 s, at most 30 s. Each begins earlier by a random share, because all replicas get the same bytes, and their rings
+would fill together.
 """
 
 from __future__ import annotations
@@ -90,11 +91,12 @@ class JournalSettings:
     """Sizes and times of the journal. Only tests change them."""
 
     initial_bytes: int = 1 << 20
-    bytes_per_log: int = 64 << 10
-    """The ring grows ahead of the load by this much per log:
-    with many logs, a full ring forces many files to be synced."""
+    bytes_per_log: int = 128 << 10
+    """The ring grows ahead of the load by this much per log. A checkpoint syncs a file of each log, however little
+    that has grown, so with many logs it has to be rare."""
     max_bytes: int = 64 << 20
-    """A frame takes at least one block, so half of this lasts for 8,192 turns."""
+    """The size up to which the ring grows with the load.
+    A frame takes at least one block, so half of this lasts for 8,192 turns."""
     bypass_bytes: int = 256 << 10
     bypass_bytes_per_log: int = 32 << 10
     """Above both sizes, syncing the segments is cheaper than writing the bytes twice."""
@@ -389,9 +391,10 @@ class NodeJournal:
         """Choose the share of the age, or of half of the ring, at which the next checkpoint begins."""
         self._threshold = 1 - self._settings.jitter * self._jitter.random()
 
-    def expect_logs(self, count: int) -> None:
-        """Let the ring grow to the size needed for `count` logs."""
-        wanted = min(count * self._settings.bytes_per_log, self._settings.max_bytes)
+    def expect_logs(self, count: int, replay_memory: int) -> None:
+        """Let the ring grow to the size needed for `count` logs.
+        It exceeds `max_bytes` only up to `replay_memory`, because a replay holds all its entries in memory."""
+        wanted = min(count * self._settings.bytes_per_log, max(self._settings.max_bytes, replay_memory))
         self._wanted_bytes = max(self._wanted_bytes, wanted)
 
     def checkpoint_if_half_full(self) -> None:
@@ -530,7 +533,7 @@ class NodeJournal:
             for at in range(max(end, existing), goal, ZEROS_PER_SYNC):
                 file.pwritev([bytes(min(ZEROS_PER_SYNC, goal - at))], at)
                 file.sync()
-        return max(goal, min(existing, RING_START + self._settings.max_bytes))
+        return max(goal, min(existing, RING_START + max(self._settings.max_bytes, self._wanted_bytes)))
 
     # ── stopping ────────────────────────────────────────────────────────────────────────────────────────────────────
 

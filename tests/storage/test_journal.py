@@ -705,6 +705,18 @@ class DiskSpaceTests(JournalTestCase):
         self.assertFalse(self.disk.exists(LAYOUT.journal))
         self.assert_survives(node)
 
+    def test_the_ring_grows_with_the_logs(self) -> None:
+        """If this failed, thousands of files would be synced every few seconds, or a replay could exhaust memory."""
+        node, sizes = Follower(self.disk, journal=replace(SETTINGS, bytes_per_log=BLOCK_BYTES)), []
+        for logs, memory_blocks in ((100, 1), (20, 32), (100, 32)):
+            node.journal.expect_logs(logs, memory_blocks * BLOCK_BYTES)
+            node.journal.tick()
+            for _ in range(20):
+                node.write(1)
+            sizes.append(node.journal.ring.size // BLOCK_BYTES)
+        self.assertEqual(sizes, [16, 20, 32])
+        self.assert_survives(node)
+
     def test_the_ring_grows_with_the_load(self) -> None:
         """If this failed, every start would write the largest ring, or a busy node would checkpoint all the time."""
         node = Follower(self.disk, journal=replace(SETTINGS, initial_bytes=2 * BLOCK_BYTES))

@@ -62,6 +62,7 @@ class ReplicaService(NodeService):
         self._repair_thread = env.new_thread()
         repair_disk = RealDisk(Descriptors(0, env.system), env.system)
         self.repairs = Repairs(self._repair_thread, repair_disk, reactor.callLater, reopen)
+        self._memory = MemoryLimits.of(settings)
         self._read_thread = env.new_thread()
         environment = ReplicaEnvironment(
             disk=data.disk,
@@ -78,7 +79,7 @@ class ReplicaService(NodeService):
             rng=env.system.rng,
             stirred=partial(self._timer.call_within, TICK),
             read_ahead=ReadAhead(self._read_thread, env.clock),
-            catch_up=CatchUpPacer(reactor, BulkQueues(peers, MemoryLimits.of(settings).replication)),
+            catch_up=CatchUpPacer(reactor, BulkQueues(peers, self._memory.replication)),
         )
         times = RaftSettings(election_timeout=settings.election_timeout, heartbeat=settings.heartbeat)
         self.host = host = ReplicaHost(me, environment, times, on_disk_error, on_replica_error, self.repairs)
@@ -108,7 +109,7 @@ class ReplicaService(NodeService):
         self._after_tick()
 
     def tick(self) -> None:
-        self.host.drain.journal.expect_logs(len(self.host.replicas.groups))
+        self.host.drain.journal.expect_logs(len(self.host.replicas.groups), self._memory.journal_replay)
         self.host.drain.tick()
 
     def stopService(self) -> None:

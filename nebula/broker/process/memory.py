@@ -56,6 +56,11 @@ class MemoryLimits:
         """For the appends that are queued for all peers (`BulkQueues`)."""
         return self.total // 16
 
+    @property
+    def journal_replay(self) -> int:
+        """For the journal's entries after a crash, before any other use. The maximum bounds the time of that start."""
+        return min(self.total, DEFAULT_BYTES) // 8
+
     def tier_cache(self, settings: NodeSettings) -> int:
         """For downloaded objects. An operator's own `tier_cache` holds, whatever the total."""
         wanted = settings.tier_cache << 20
