@@ -37,7 +37,8 @@ def scrub(disk: Disk, path: str, segment: Segment) -> Generator[None, None, Scru
                 before = at
                 for batch in walk(file, at, end, segment.size, check=True):
                     at, end, batches = at + batch.header.size, batch.end, batches + 1
-                    if at >= before + STEP_BYTES // 2:  # else each of many such batches would cost a block
+                    # Many such batches may follow, and each would cost a block. Every log has a few term markers.
+                    if batch.header.is_term_marker or at >= before + STEP_BYTES // 2:
                         break
                 if at == before:
                     break

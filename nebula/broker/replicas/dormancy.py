@@ -145,7 +145,7 @@ class Dormancy:
             replica.wake()
 
     def _has_majority(self, replica: Replica) -> bool:
-        return self._presence.reaches_majority(self._replicas.me, replica.raft.voters)
+        return self._presence.reaches_majority(self._replicas.me, replica.members.voters)
 
     # ── who is back ───────────────────────────────────────────────────────────────────────────────────────────────────
 

@@ -119,7 +119,7 @@ class ReplicaHost:
             and all(replica.raft.elector.is_calm for replica in active.values())
         ):
             if replicas.activity.watched > MANY_WATCHED:
-                return max(TICK, self._calm_pause * MANY_WATCHED / (2 * replicas.activity.watched))
+                return max(TICK, self._calm_pause * MANY_WATCHED / replicas.activity.watched)
             return self._idle_pause if len(active) == 1 and not replicas.activity.watched else self._calm_pause
         return min(TICK * (1 + len(active) / MAX_GROUPS_AT_FULL_RATE), MAX_TICK_S)
 

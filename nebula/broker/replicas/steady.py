@@ -16,7 +16,7 @@ Rules that must not be broken:
    leader, unless the follower's node is unreachable: such a node is greeted when it is back. A leader with uncommitted
    records and no majority wakes.
 4. The `steady` call carries the commit that no append has carried, but never more than the follower has acknowledged.
-   It also carries compaction progress. It is made within 0.4 s, or up to 4 s if the node leads hundreds of partitions
+   It also carries compaction progress. It is made within 0.4 s, or up to 5 s if the node leads hundreds of partitions
    with traffic. Followers that serve consumers get the commit at once.
 5. A leader that steps down tells its followers (`resigned`), because its node's heartbeats continue.
 6. A follower asks whether its leader still leads (`follows`) if it is awake and hears nothing, and when the leader's
@@ -68,8 +68,11 @@ traffic, the longer each waits for its check, to keep to this rate. By then the 
 carried the commit."""
 MIN_CHECKS_PER_TICK, CHECK_TICKS = 8, 16
 """Leaders whose traffic has begun together are due together. Their checks are spread over so many ticks."""
-MANY_WATCHED, USUAL_TICK_S = MIN_CHECKS_PER_TICK * CHECK_TICKS, 0.1
-"""With more leaders to check, the node ticks more often than usual, and each tick does its share."""
+MANY_WATCHED, USUAL_TICK_S = 512, 0.1
+"""With more leaders to check, the node ticks more often than usual, and each tick does its share. A tick costs as much
+as fifteen checks."""
+REPORT_DELAY = 0.25
+"""The share of a check's delay for which routine rows are collected. A call costs as much as twenty of its rows."""
 MAX_CHECK_DELAY = 2.0
 """Election timeouts that a leader waits for its check at most."""
 SILENCE_BEFORE_ASKING = 0.45
@@ -105,6 +108,8 @@ class SteadyGroups(ReplicaListener):
         self._leaderless = leaderless
         self._to_announce: dict[Replica, None] = {}
         """Steady leaders whose followers get a row at the end of this tick."""
+        self._to_report: dict[Replica, None] = {}
+        """Steady leaders whose rows are routine: they only carry the commit or the progress of compaction."""
         self._resigned: dict[Replica, Term] = {}
         """Replicas that have stopped leading since the last tick, and the terms that they led."""
         self.stalled: dict[Replica, None] = {}
@@ -114,7 +119,7 @@ class SteadyGroups(ReplicaListener):
         """The ends of the leaders whose latest check made no refresh."""
         self._to_audit: deque[GroupID] = deque()
         self._audit_at = clock() + AUDIT_S
-        self._lonely_at = self._ticked_at = 0.0
+        self._lonely_at = self._ticked_at = self._announced_at = 0.0
         replicas.listen(self)
 
     def serve_peers(self, calls: PeerCalls) -> None:
@@ -131,7 +136,7 @@ class SteadyGroups(ReplicaListener):
         share = min(1.0, (now - self._ticked_at) / USUAL_TICK_S) if watched > MANY_WATCHED else 1.0
         self._ticked_at = now
         delay = min(max(self._heartbeat, watched / CHECKS_PER_S), MAX_CHECK_DELAY * self._timeout)
-        self._check_some(now, delay, ceil(share * max(watched, MANY_WATCHED) / CHECK_TICKS))
+        self._check_some(now, delay, ceil(share * max(watched / CHECK_TICKS, MIN_CHECKS_PER_TICK)))
         if not self._replicas.allows_steady:
             return
         if now >= self._lonely_at:
@@ -139,7 +144,9 @@ class SteadyGroups(ReplicaListener):
             self.ask_leaders(filter(self._is_leader_silent, self._replicas.active.values()), awake=True)
         self._audit(now, ceil(share * AUDITED_PER_TICK / 2) if watched > MANY_WATCHED else AUDITED_PER_TICK)
         self._send_resignations()
-        self._send_announcements()
+        if self._to_announce or now >= self._announced_at + REPORT_DELAY * delay:
+            self._announced_at = now
+            self._send_announcements()
 
     # ── the leader ────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -209,7 +216,7 @@ class SteadyGroups(ReplicaListener):
         is_unchanged = replica.appended_at <= queued_at or raft.end().offset == previous_end
         idle = not waits and is_unchanged and raft.commit == raft.end()
         if idle or replica.log.compacted:
-            self._to_announce[replica] = None
+            self._to_report[replica] = None
         if not idle:
             self._activity.watch(replica)
 
@@ -239,14 +246,13 @@ class SteadyGroups(ReplicaListener):
         return waits
 
     def _send_announcements(self) -> None:
-        if not self._to_announce:
-            return
         by_voter: dict[Voter, list[Replica]] = {}
-        for replica in self._to_announce:
+        for replica in self._to_announce | self._to_report:
             if replica.steady and replica.leads:
                 for voter in self._followers(replica):
                     by_voter.setdefault(voter, []).append(replica)
         self._to_announce.clear()
+        self._to_report.clear()
         for voter, replicas in by_voter.items():
             for lot in _chunks(replicas):
                 self._announce(voter, lot)

@@ -396,7 +396,7 @@ class ManyGroupsTests(SynchronousTestCase):
         self.assertEqual(world.calls, {})
         world.run(1.1)
         self.assertEqual({replica.high_watermark for group in busy for replica in world.of(group)}, {20})
-        self.assertEqual(world.calls, {"steady": 2 * len(busy) // steady.MIN_CHECKS_PER_TICK})
+        self.assertEqual(world.calls, {"steady": 2 * 2}, "the rows of five ticks take two calls to each follower")
         checked.clear()
         world.run(5)
         self.assertEqual(checked, [])
