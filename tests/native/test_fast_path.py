@@ -18,7 +18,14 @@ from nebula.broker.replicas.appends import ReplicaProducers
 from nebula.cluster.producers import ProducerState
 from nebula.model import START, Position
 from nebula.native import boundary, reference
-from nebula.native.boundary import LEFTOVER_CONNECTION, LEFTOVER_FRAME, BatchLimits, JournalLease, TopicGrant
+from nebula.native.boundary import (
+    LEFTOVER_CONNECTION,
+    LEFTOVER_FRAME,
+    OUTBOUND_PEER,
+    BatchLimits,
+    JournalLease,
+    TopicGrant,
+)
 from nebula.raft.messages import Append, AppendReply
 from nebula.raft.runs import entries_of
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
@@ -299,6 +306,13 @@ class SyncTests(SynchronousTestCase):
         """If this failed, large batches would be written twice."""
         self.harness.run([appends(range(2), 5, 200_000)], LEASE)
         self.assertEqual((self.harness.synced, self.harness.progress(0).persisted), ([0, 1], 6))
+
+    def test_a_released_descriptor_gets_no_messages(self) -> None:
+        """If this failed, Raft's messages would go to the next connection that gets a closed peer's descriptor."""
+        self.harness.release(OUTBOUND)
+        self.harness.connect(OUTBOUND, OUTBOUND_PEER)
+        self.harness.run([appends(range(2), 5)], LEASE)
+        self.assertEqual((self.harness.progress(0).persisted, self.harness.sent[OUTBOUND]), (6, b""))
 
     def assert_left_to_python(self, urgent: list[int]) -> None:
         self.assertEqual((urgent, self.harness.synced, self.harness.sent[OUTBOUND]), ([0], [], b""))

@@ -58,10 +58,10 @@ ONLY_SUBMISSIONS = BatchLimits(0, 0, 0, False)
 an internal topic, or one with configs that C does not know."""
 MAX_ATTACHED_AT_ONCE = 64
 """Replicas that are attached before one wait: a few milliseconds. After a node's failure there may be thousands."""
-REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 5.0
+REFRESH_INTERVAL_S, FEW_STALE, MAX_STALE_S = 0.1, 4, 8.0
 """Stale replicas that nobody uses are refreshed too: in each interval while they are few,
 and otherwise at the maximum age. That keeps their sync marks, checkpoints and activity current."""
-MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 4, 0.002
+MAX_REFRESHED_AT_ONCE, REFRESH_PAUSE_S = 10, 0.002
 """If more are due together, the others follow after a pause."""
 
 
@@ -108,6 +108,8 @@ class AttachedReplica(NamedTuple):
     """The number of truncations of its log when it was attached."""
     journal_entry: tuple[GroupID, SegmentFiles, Position]
     """The segment that the fast path's frames name, as the arguments of `NodeJournal.track`."""
+    outbound: tuple[int, ...]
+    """The descriptors on which the fast path sends its messages."""
 
 
 class AttachedReplicas:
@@ -203,14 +205,22 @@ class AttachedReplicas:
         return True
 
     def detach_all(self) -> None:
-        """Detach every replica. One without traffic is attached again only after its next change.
+        for attached in list(self.attached.values()):
+            self.end_attachment(attached)
+
+    def sending_on(self, fd: int) -> list[AttachedReplica]:
+        return [attached for attached in self.attached.values() if fd in attached.outbound]
+
+    def end_attachment(self, attached: AttachedReplica) -> None:
+        """Detach a replica, unless that has happened. One without traffic is attached again only after its next change.
 
         After a node's failure, attaching thousands of idle replicas would delay every step of the elections.
         """
-        for each in list(self.attached.values()):
-            self.detach(each.replica)
-            if not self._replicas.activity.has_traffic(each.replica):
-                del self._detached[each.replica.group]
+        replica = attached.replica
+        if self.attached.get(replica.group) is attached:
+            self.detach(replica)
+            if not self._replicas.activity.has_traffic(replica):
+                del self._detached[replica.group]
 
     def commit_changed(self, replica: Replica) -> None:
         """Record that a replica's commit offset, its commit waiters,
@@ -364,7 +374,8 @@ class AttachedReplicas:
             self.attachments += 1
             replica.progress_reader = self
             entry = replica.group, chain.files, chain.rows[-1].base
-            self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts, entry)
+            outbound = tuple([peer.outbound for peer in peers])
+            self.attached[replica.group] = AttachedReplica(replica, file, followers, raft.cuts, entry, outbound)
             self._commit_changed[replica.group] = replica
             if lead is not None:
                 self.led[replica.group] = replica
@@ -416,7 +427,7 @@ class AttachedReplicas:
             replica.take_progress = refresh
             self._stale[replica] = now
         for group in appended:
-            replica, file, _followers, _cuts, _entry = self.attached[group]
+            replica, file = self.attached[group][:2]
             file.used = True
             file.clean = False
             replica.appended()

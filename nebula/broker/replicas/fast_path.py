@@ -131,6 +131,7 @@ class FastPath:
         """Set by the Kafka server. It gets the topics that have changed, and calls `withdraw`."""
         self._returning = SlicedQueue(clock)
         """The clients that the fast path serves no more, and that wait for Python."""
+        self._detaching = SlicedQueue(clock)
         self.permits: dict[int, TransactionPermit] = {}
         """Set by the transaction coordinators, which also keep it current."""
         self.request_held: Callable[[Any, PermitRequest], None] = lambda connection, _request: connection.take_back()
@@ -277,13 +278,23 @@ class FastPath:
         self.clients.pop(fd, None)
         self._followers.pop(fd, None)
         if self._outbound.pop(connection, None) is not None:
-            self.partitions.detach_all()  # they know its descriptor (invariant 6)
+            self._detach_senders(fd, is_open=connection.is_attachable)
         released = Released._make(self._extension.release(self._handle, fd))
         if callback is not None:
             callback(released)
         if self.budget is not None and released.uncommitted:
             self.budget.update_fast_path(self.budget.on_fast_path - released.uncommitted)
         return released.received
+
+    def _detach_senders(self, fd: int, *, is_open: bool) -> None:
+        """Detach the replicas that send on a connection. Their messages are dropped until then, so that may take
+        several turns only if the connection would lose them anyway."""
+        senders = self.partitions.sending_on(fd)
+        if is_open:
+            for attached in senders:
+                self.partitions.end_attachment(attached)
+        else:
+            self._detaching.visit(senders, partial(self._call_safely, self.partitions.end_attachment))
 
     def _take_back(self, fd: int) -> None:
         connection = self._connections[fd][0]

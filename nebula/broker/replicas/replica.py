@@ -233,6 +233,8 @@ class Replica(ReplicaState):
 
     def unwatch(self, wake: Callable[[], None]) -> None:
         self._watchers.pop(wake, None)
+        if not self._watchers and self._drain.fast_path is not None:
+            self._drain.fast_path.commit_changed(self)  # or each later commit would return to Python
 
     # ── set by other packages ─────────────────────────────────────────────────────────────────────────────────────────
 

@@ -342,6 +342,9 @@ PYTHON_FUNCTION(release) {
     fetcher_release(fp, connection, &released);
     size_t size = connection->end - connection->start;
     released.received = new_bytes(size ? connection->buffer + connection->start : NULL, size);
+    if (connection->kind == OUTBOUND_PEER) {
+        replication_forget_outbound(fp, connection->endpoint.fd);
+    }
     connection_free(fp, connection);
     return pack_Released(released);
 }

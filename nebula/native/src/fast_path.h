@@ -452,6 +452,8 @@ void replication_queue_append(FastPath *fp, Partition *partition);
 void replication_queue_reply(FastPath *fp, Partition *partition);
 /* Sends each peer one frame with its queued messages. */
 void replication_flush(FastPath *fp);
+/* Drops the further messages for this descriptor, as a broken connection does (invariant 6). */
+void replication_forget_outbound(FastPath *fp, int64_t fd);
 
 /* sync.c */
 

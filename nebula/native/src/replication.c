@@ -236,3 +236,14 @@ void replication_flush(FastPath *fp) {
     }
     fp->sending.count = 0;
 }
+
+void replication_forget_outbound(FastPath *fp, int64_t fd) {
+    for (size_t slot = 0; slot < PARTITION_SLOTS; slot++) {
+        for (Partition *partition = fp->slots[slot]; partition; partition = partition->next) {
+            for (int i = 0; i < partition->peer_count; i++) {
+                PeerState *peer = &partition->peers[i].state;
+                peer->outbound = peer->outbound == fd ? -1 : peer->outbound;
+            }
+        }
+    }
+}

@@ -406,6 +406,36 @@ class ProgressTests(AttachmentCase):
 
 
 class DetachingTests(AttachmentCase):
+    def test_commits_stay_on_the_fast_path_after_the_last_watcher(self):
+        """If this failed, every commit of a partition would return to Python, once that had served a fetch of it."""
+        self.attach()
+        first, second, wake_offsets = Mock(), Mock(), []
+        watch, unwatch = self.replica.watch, self.replica.unwatch
+        for change, watcher in ((watch, first), (watch, second), (unwatch, first), (unwatch, second)):
+            change(watcher)
+            self.fast_path.prepare()
+            wake_offsets.append(self.extension.set_commit.call_args.args[5])
+        self.assertEqual(wake_offsets, [0, 0, 0, boundary.NEVER])
+
+    def test_only_a_closed_link_detaches_in_time_slices(self):
+        """If this failed, a peer's death would stall the node, or appends for a live follower would be dropped."""
+        self.fast_path._detaching.clock.turn_seconds = lambda: 1.0
+        for is_open in (True, False):
+            self.attach()
+            self.link.is_attachable = is_open
+            self.link.take_back()
+            self.assertEqual(list(self.partitions.attached), [] if is_open else [1])
+        self.node.run()
+        self.assertEqual(self.partitions.attached, {})
+
+    def test_another_link_detaches_nothing(self):
+        """If this failed, a peer's death would take the partitions of all other peers off the fast path."""
+        self.attach()
+        self.link = Mock(endpoint=lambda: Endpoint(102))
+        self.fast_path.outbound(N3, bulk=False)
+        self.link.take_back()
+        self.assertEqual(list(self.partitions.attached), [1])
+
     def test_each_change_detaches_first(self):
         """If this failed, the extension would write to a closed descriptor, or to a log that has changed."""
         for number, change in enumerate(
