@@ -117,7 +117,8 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                     disturbing(load.meanwhile, cluster, plan.seconds / 3) as reached,
                 ):
                     command = command_of(options.client, build)
-                    measurement = generate(command, plan, cluster.pids, folder / "generator.log", reached)
+                    pids = cluster.pids[:-1] if load.meanwhile == "failover" else cluster.pids  # those that stay
+                    measurement = generate(command, plan, pids, folder / "generator.log", reached)
             finally:
                 cluster.check()
         if options.turns:
@@ -162,9 +163,9 @@ def parse_options() -> argparse.Namespace:
     if options.client != CLIENTS[0] and {"limit", "tls"} & set(options.systems):
         parser.error(f"the systems limit and tls need --client {CLIENTS[0]}")
     if options.nodes == 1 and (
-        "limit" in options.systems or any(load.meanwhile == "catch-up" for load in options.loads)
+        "limit" in options.systems or any(load.meanwhile in ("catch-up", "failover") for load in options.loads)
     ):
-        parser.error("the system limit and the load catch-up need three nodes")
+        parser.error("the system limit and the loads catch-up and failover need three nodes")
     for load in options.loads:
         if load.plan and options.client != CLIENTS[0]:
             parser.error(f"the shape {load.name} needs --client {CLIENTS[0]}")

@@ -402,6 +402,11 @@ class NebulaServers(KafkaSpeaking):
         self._cluster.stop(name)
         self._first_pids = set(self.pids)
 
+    def kill_node(self, name: str) -> None:
+        """End a node with SIGKILL. That does not count as a failure."""
+        self._cluster.kill(name)
+        self._first_pids = set(self.pids)
+
     @property
     def pids(self) -> list[int]:
         """The nodes that run; with workers also the process that looks after them."""

@@ -14,7 +14,7 @@ from peers.loads import NoFigure
 from peers.systems import NebulaServers
 
 AWAY = "n3"
-"""The node that misses the first records of `catch-up`."""
+"""The node that misses the first records of `catch-up`, and that `failover` kills."""
 SCRAPE_INTERVAL_S, CONSOLE_INTERVAL_S = 5, 1
 
 Disturbance = Callable[[NebulaServers, Event], None]
@@ -40,6 +40,10 @@ def catch_up(servers: NebulaServers, _is_over: Event) -> None:
     servers.nodes.restart(AWAY)
 
 
+def fail_over(servers: NebulaServers, _is_over: Event) -> None:
+    servers.kill_node(AWAY)
+
+
 def monitor(servers: NebulaServers, is_over: Event) -> None:
     """Scrape the metrics of all nodes, and reload the console's overview on one."""
     urls = [servers.nodes._http_url(name) for name in servers.nodes.names]
@@ -56,6 +60,7 @@ DISTURBANCES: dict[str, Disturbance] = {
     "new-topic": create_topic,
     "backup": back_up,
     "catch-up": catch_up,
+    "failover": fail_over,
     "monitored": monitor,
 }
 

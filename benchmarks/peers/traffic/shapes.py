@@ -65,6 +65,8 @@ SHAPES = {
         Load("retention-100", 100, 20_000, configs={"retention.bytes": "2000000", "segment.bytes": "1048576"}),
         *(Load(name, meanwhile=name) for name in ("new-topic", "backup", "catch-up", "monitored")),
         Load("monitored-1000", 1000, meanwhile="monitored"),
+        Load("first-writes", 1500, plan={"warm_up_s": 0}),
+        Load("failover", 1500, meanwhile="failover"),
         Load("producers-200", producers=200, plan={"staggered": True}),
     )
 }
