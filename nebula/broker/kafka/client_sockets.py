@@ -27,7 +27,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.revocations import GrantScope, Revocations
 from nebula.broker.process.clock import Clock
-from nebula.broker.process.turns import SlicedQueue, at_turn_end
+from nebula.broker.process.turns import SCAN_SLICE_S, SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.replicas.replicas import Replicas
@@ -98,7 +98,7 @@ class ClientSockets:
         self._fetches = fetches
         self._fast_path = fast_path
         self._attached: dict[RespondingConnection, AttachedClient] = {}
-        self._ticking = SlicedQueue(reactor)
+        self._ticking = SlicedQueue(reactor, SCAN_SLICE_S)
         self._ready: dict[RespondingConnection, None] = {}
         """Clients whose responses may be sent, as far as no earlier one is missing."""
         if fast_path is not None and shortcut is not None:

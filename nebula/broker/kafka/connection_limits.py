@@ -21,7 +21,7 @@ from twisted.logger import Logger
 from nebula import wire
 from nebula.broker.kafka.connection import KafkaConnection
 from nebula.broker.process.clock import Clock, pause
-from nebula.broker.process.turns import SlicedQueue
+from nebula.broker.process.turns import SCAN_SLICE_S, SlicedQueue, is_turn_full
 from nebula.platforms import TCP_KEEPIDLE, set_user_timeout
 
 
@@ -155,7 +155,7 @@ class IdleClients:
     log = Logger()
 
     def __init__(self, connections: Iterable[LimitedConnection], after_s: float, clock: Clock) -> None:
-        self._scans = SlicedQueue(clock)
+        self._scans = SlicedQueue(clock, SCAN_SLICE_S)
         self._closed_idle = 0
         self._connections = connections
         self._after = after_s
@@ -233,5 +233,9 @@ async def close_connections(connections: ConnectionLimits, clock: Clock) -> None
     began, owes = clock.seconds(), True
     while len(connections) and clock.seconds() < began + (DONE_S if owes else TAKEN_S):
         looks = clock.seconds() < began + KEEP_SERVING_S
-        owes = sum(connection.finish(looks) for connection in connections) > 0
+        owes = False
+        for connection in connections:
+            if is_turn_full(clock):
+                await pause(clock)
+            owes |= connection.open and connection.finish(looks)
         await pause(clock, PAUSE_S)

@@ -124,9 +124,14 @@ class FramedProtocol(Protocol):
         if self._writer is not None:
             self._writer.send(chunks)
 
+    @property
+    def _tcp_transport(self) -> Any:
+        """The transport, or the one that TLS wraps."""
+        return self._transport.transport if isinstance(self._transport, TLSProtocol) else self._transport
+
     def send_progress(self) -> SendProgress | None:
         """How far everything that was given to `send` has come; None if that is not known."""
-        transport = self._transport.transport if isinstance(self._transport, TLSProtocol) else self._transport
+        transport = self._tcp_transport
         progress: SendProgress | None = transport.send_progress() if hasattr(transport, "send_progress") else None
         if progress is None or self._writer is transport:
             return progress
@@ -139,9 +144,8 @@ class FramedProtocol(Protocol):
 
     def join_socket_class(self, socket_class: SocketClass) -> None:
         """Share the time slices of that class from now on."""
-        transport = self._transport.transport if isinstance(self._transport, TLSProtocol) else self._transport
-        if transport is not None:
-            transport.socket_class = socket_class
+        if self._tcp_transport is not None:
+            self._tcp_transport.socket_class = socket_class
 
     def pause(self) -> None:
         """Read no more from the socket. Frames that were read already still arrive: at most a buffer of them."""

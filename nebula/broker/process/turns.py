@@ -35,6 +35,8 @@ MAX_PASSES = 8
 """How often hooks registered by hooks still run in the same turn: drain -> responses -> flush takes three."""
 TIME_SLICE_S = 0.003
 """The time that one kind of work gets in a turn. A turn's own overhead is a few per cent of it."""
+SCAN_SLICE_S = 0.001
+"""The time slice of periodic scans. They recur in steady state, and so set the tail latency."""
 BUSY_TURN_S = 0.0005
 """The length from which a turn takes no work that can wait."""
 OVERDUE_S, MAX_POSTPONED_S = 0.004, 0.03
@@ -105,9 +107,9 @@ def turn_seconds(clock: Clock) -> float:
     return measure() if measure is not None else 0.0
 
 
-def is_turn_full(clock: Clock) -> bool:
+def is_turn_full(clock: Clock, slice_s: float = TIME_SLICE_S) -> bool:
     """Return whether further work of this turn has to wait in a `SlicedQueue`."""
-    return turn_seconds(clock) > TIME_SLICE_S
+    return turn_seconds(clock) > slice_s
 
 
 class SlicedQueue:
@@ -116,8 +118,9 @@ class SlicedQueue:
 
     log = Logger()
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: Clock, slice_s: float = TIME_SLICE_S) -> None:
         self.clock = clock
+        self._slice_s = slice_s
         self._calls: deque[Callable[[], object]] = deque()
         self._is_scheduled = False
         self._slice_ends_at = inf
@@ -155,10 +158,12 @@ class SlicedQueue:
     def must_wait(self) -> bool:
         """Return whether the caller's next piece of work has to wait in this queue:
         in one of its calls at the end of the slice, and elsewhere once the turn is full."""
-        return is_turn_full(self.clock) if self._slice_ends_at == inf else self.clock.seconds() >= self._slice_ends_at
+        if self._slice_ends_at == inf:
+            return is_turn_full(self.clock, self._slice_s)
+        return self.clock.seconds() >= self._slice_ends_at
 
     def _run_slice(self) -> None:
-        self._slice_ends_at = self.clock.seconds() + TIME_SLICE_S
+        self._slice_ends_at = self.clock.seconds() + self._slice_s
         for _ in range(len(self._calls)):  # calls that add calls must not keep the turn from ending
             try:
                 self._calls.popleft()()
@@ -316,7 +321,7 @@ class TimedPace(Pace):
     An overloaded node has few turns. The slices there grow to those of `Pace`, so that the work ends no later.
     """
 
-    SLICE_S, OVERLOADED_TURN_S = 0.001, 0.01
+    SLICE_S, OVERLOADED_TURN_S = SCAN_SLICE_S, 0.01
     MIN_UNITS = 300
     """Work that is never interrupted, so that small requests take one turn."""
     SHARE_OF_WAIT = 0.1

@@ -30,7 +30,7 @@ from twisted.logger import Logger
 
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner, is_start_awaited
@@ -284,7 +284,7 @@ class CompactionRounds:
             TopicPartition(name, index) for name in compacted for index in range(len(topics[name].partitions))
         ]
         found: dict[TopicPartition, _Due] = {}
-        async for tp in Pace(self._turns).through(dict.fromkeys([*partitions, *self.due_since]), UNITS):
+        async for tp in TimedPace(self._turns).through(dict.fromkeys([*partitions, *self.due_since]), UNITS):
             if tp in self._queue or tp in self._passes.values():
                 continue
             await self._checkpoint(tp)

@@ -7,12 +7,14 @@ from select import EPOLLIN
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 from twisted.internet.testing import StringTransport
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.components.replicas import ReplicaService
+from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.network import transport
 from nebula.broker.network.peer_frames import MessageEncoder
@@ -21,7 +23,7 @@ from nebula.broker.network.transport import ACCEPTS_PER_EVENT, FramedProtocol, l
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.process.reactor import close_reactor
 from nebula.broker.process.repeated import Repeated
-from nebula.broker.process.turns import TIME_SLICE_S, SlicedQueue, SocketClass
+from nebula.broker.process.turns import SCAN_SLICE_S, TIME_SLICE_S, SlicedQueue, SocketClass
 from nebula.levels import NEWEST
 from nebula.model import START, Voter
 from nebula.platforms import backlog_length
@@ -76,6 +78,17 @@ class QueueTests(SynchronousTestCase):
         """If this failed, a scan of all connections would stall the node, or skip some."""
         SlicedQueue(self.clock).visit(range(10), self.clock.work, lambda: self.clock.work("end"))
         self.assertEqual(self.clock.turns(), [list(range(8)), [8, 9, "end"]])
+
+    def test_a_scan_has_shorter_slices(self):
+        """If this failed, the scans of each second would set the tail latency of a node with many connections."""
+        SlicedQueue(self.clock, SCAN_SLICE_S).visit(range(7), self.clock.work)
+        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3], [4, 5], [6]])
+
+    def test_a_stop_closes_connections_in_slices(self):
+        """If this failed, a node that stops would not acknowledge appends while it closes thousands of connections."""
+        connections = [Mock(finish=lambda _looks, each=each: bool(self.clock.work(each))) for each in range(6)]
+        Deferred.fromCoroutine(close_connections(connections, self.clock))
+        self.assertEqual(self.clock.turns(), [[0, 1, 2, 3], [4, 5]])
 
 
 class RaftTimerTests(SynchronousTestCase):
