@@ -27,7 +27,7 @@ NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,63}")
 RACK_LETTERS = 100
 """The maximum length of a rack name. Every metadata response includes the racks of all nodes."""
 MIN_MEMORY_MIB = 256
-"""Half of it holds the interpreter and a few hundred partitions."""
+"""The smallest memory limit. Half of it holds the interpreter and a few hundred partitions."""
 NUMBERS: Mapping[str, tuple[type[int] | type[float], float, float]] = {
     "workers": (int, 1, MAX_WORKERS),
     "worker": (int, 0, MAX_WORKERS),

@@ -47,7 +47,7 @@ EXCHANGE_TYPES = frozenset({"direct", "topic", "fanout"})
 MAX_GET_S = 10.0
 """How long `basic_get` waits for the messages that a queue's length promises. Other consumers may hold them."""
 GET_POLLS = 20
-"""How often it looks for a fetched message between two checks of that length."""
+"""The number of polls for a fetched message between two checks of the queue's length."""
 EVENT_QUEUE_PREFIX = "celeryev."
 MessageSource = TaskReader | PrivateReader | PrivateQueue
 P = ParamSpec("P")

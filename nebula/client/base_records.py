@@ -1,4 +1,4 @@
-"""What `consume` returns, written once for the blocking, asyncio and Twisted clients."""
+"""The consumer that `consume` returns, written once for the blocking, asyncio and Twisted clients."""
 
 from __future__ import annotations
 

@@ -186,7 +186,7 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
 
     @classmethod
     def at(cls, brokers: str, **settings: Unpack[SettingArguments]) -> NebulaClient:
-        """The same as `NebulaClient(brokers)`."""
+        """Create a client, as `NebulaClient(brokers)` does."""
         return cls(brokers, **settings)
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Records:

@@ -82,7 +82,7 @@ class ProducerLease:
 
     def __init__(self, core: Core, connections: list[Connection]) -> None:
         self.claim: dict[str, DirectAttempt | None] = {}
-        """Has the key `HOLDER` while the lease is claimed. None stands for the core."""
+        """The lease's holder under the key `HOLDER`; empty while the lease is free. None stands for the core."""
         self.is_recalled = False
         self.routes: dict[tuple[str, int], DirectRoute] = {}
         self._core = core

@@ -146,7 +146,7 @@ LEVELS = {name: f"compression.{name}.level" for name in ("gzip", "lz4", "zstd")}
 def recompressed(
     records: memoryview, header: Header, codec: int, level: int | None, max_bytes: int
 ) -> tuple[memoryview, Header]:
-    """The same records in another buffer, compressed with `codec`.
+    """Return a copy of a batch, compressed with `codec`.
 
     :raises nebula.model.InvalidBatch: what is in it does not decompress, or is absurdly large.
     :raises RefusedBatch: it has become larger than the topic allows.

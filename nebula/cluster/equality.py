@@ -101,7 +101,7 @@ def records_between(batches: Iterable[Buffer], first: Offset, end: Offset) -> It
 class RecordDifference(NamedTuple):
     offset: Offset
     only_in: LogSide | None
-    """None if both logs have a record there, and these differ."""
+    """The only log that has the record; None if both have one there, and these differ."""
 
 
 class RecordEquality:

@@ -63,7 +63,7 @@ class PromoteMirror:
 
     name: str
     delete: bool = False
-    """Also forget the mirror."""
+    """Whether to delete the mirror too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,7 +173,7 @@ class MirrorRegistry:
         self.losses: dict[GroupID, MirrorLosses] = {}
         self.logs: dict[GroupID, MirroredLog] = {}
         self.reports: dict[str, tuple[str, ...]] = {}
-        """What the promotion of each promoted mirror has compared and accepted."""
+        """The comparisons and accepted obstacles of each mirror's promotion."""
 
     @property
     def active(self) -> dict[str, SetMirror]:

@@ -106,9 +106,8 @@ class Topic:
     own: Mapping[str, str] = field(default_factory=dict)
     """The configs that were set for this topic."""
     holds_schedules: bool = False
-    """Whether it is a schedule topic. Its name does not tell, because releases up to 0.3.0 gave no meaning to the
-    prefix.
-    """
+    """Whether the topic is a schedule topic. Its name does not tell, because releases up to 0.3.0 gave no meaning to
+    the prefix."""
     retries: RetryOwner | None = None
     """The share group whose retries it holds; None unless it is a retry topic."""
 

@@ -27,11 +27,11 @@ class MovedModule:
     successor: str
     """The module that has its contents now."""
     others: Mapping[str, str] = field(default_factory=dict)
-    """Its names that the successor lacks, and their locations as "module:name"."""
+    """The names that the successor lacks, and their locations as "module:name"."""
     split_off: str | None = None
     """A second module that has part of its contents."""
     is_script: bool = False
-    """Whether it is run with ``python -m``."""
+    """Whether the module is run with ``python -m``."""
 
     def create_module(self, _spec: ModuleSpec) -> None:
         """Use Python's default."""

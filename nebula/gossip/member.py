@@ -79,7 +79,7 @@ class Claim:
     status: Status
     number: int
     by: NodeName = ""
-    """In a suspicion, the member that suspects: independent suspicions confirm each other."""
+    """The member that has raised a suspicion. Independent suspicions confirm each other."""
 
     @property
     def weight(self) -> tuple[int, int]:

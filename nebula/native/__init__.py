@@ -72,6 +72,6 @@ encode_records = getattr(EXTENSION, "encode_records", lambda _records: None)
 without the extension."""
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
-"""These two fill Arrow's buffers. Without the extension they are None, and their callers do their work."""
+"""The functions that fill Arrow's buffers. Without the extension they are None, and their callers do their work."""
 murmur2: Callable[[bytes, int], int] | None = getattr(EXTENSION, "murmur2", None)
 """The hash of keys. Without the extension it is None, and `nebula/records/partitioner.py` has replacements."""

@@ -75,7 +75,7 @@ class Attachment(NamedTuple):
 
     segment: ActiveSegment
     admission: BatchLimits | None
-    """None for a follower."""
+    """The limits on produced batches; None for a follower."""
     capacity: int
     """Bytes that may be appended."""
     newest_ms: int
@@ -96,7 +96,7 @@ class Submission(NamedTuple):
 
     group: GroupID
     batches: bytes
-    """They have their offsets and term, and the producers' state includes them."""
+    """The batches, which already have their offsets and term. The producers' state includes them."""
     capacity: int
     """Bytes that may be appended after them."""
 
@@ -342,8 +342,8 @@ class Released(NamedTuple):
 
 
 class JournalLease(NamedTuple):
-    """All that the fast path needs to append frames to the node's journal.
-    It is valid until Python next uses the journal."""
+    """The state that the fast path needs to append frames to the node's journal. It is valid until Python next uses the
+    journal."""
 
     fd: int
     position: int
@@ -382,7 +382,7 @@ class WaitLimits(NamedTuple):
     submissions: list[Submission] | None = None
     markers: list[MarkerRequest] | None = None
     permits: dict[int, TransactionPermit] | None = None
-    """By producer ID."""
+    """The permits of open transactions, by producer ID."""
     decompress: Callable[[int, bytes], bytes | None] | None = None
     """Decompresses records with a codec, or returns None to leave their batch to Python.
     It must use none of the node's state."""

@@ -19,8 +19,8 @@ HEAD = struct.Struct(">BIq")
 POSITION = struct.Struct(">qq")
 GRANT = struct.Struct(">B")
 IF_UNANIMOUS = 2
-"""In place of 1 for a vote that is granted.
-Releases up to 0.3.0 count it as any other, as they do their own votes of this kind."""
+"""The code of a vote that counts only if all voters grant theirs; an ordinary vote has 1. Releases up to 0.3.0 count it
+as any other, as they do their own votes of this kind."""
 ROUND = struct.Struct(">qqq")
 BEAT = struct.Struct(">qqqqq")
 BEAT_REPLY = struct.Struct(">qqqqq")

@@ -77,7 +77,7 @@ class Campaign:
 
     def __init__(self, is_pre_vote: bool, voters: set[Voter]) -> None:
         self.is_pre_vote = is_pre_vote
-        """True while it collects pre-votes; False once it collects the votes of its term."""
+        """Whether the candidate collects pre-votes, and not yet the votes of its term."""
         self.voters = voters
         """The voters that have granted their vote."""
         self.if_unanimous: set[Voter] = set()

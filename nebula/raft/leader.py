@@ -107,7 +107,7 @@ class Leader:
             self.uncommitted -= proposed.pop()[1]
 
     def committed(self, position: Position) -> None:
-        """Everything up to `position` has a majority."""
+        """Record that the entries up to `position` are committed."""
         proposed = self._proposed
         while proposed and proposed[0][0] <= position:
             self.uncommitted -= proposed.popleft()[1]

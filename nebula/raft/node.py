@@ -121,7 +121,8 @@ class RaftNode:
         """Announce a commit to followers at once, not with the next append or heartbeat.
         For a group that followers serve too."""
         self.announce_to_stragglers = False
-        """Also announce it at once to a follower that acknowledges entries only after a majority has committed them."""
+        """Whether to announce a commit at once to a follower that acknowledges the entries only after a majority
+        has."""
         self.start_goal = log.log_start
         """The furthest log start for consumers that any replica reported.
         The shell moves this log's start there. Only grows."""
@@ -138,8 +139,8 @@ class RaftNode:
         """How often a part of the log was cut off.
         After a cut, the same position may have been written a second time."""
         self.may_lose = False
-        """With `write.caching`, what counts as persisted may be in a page cache only:
-        so a leader may lack committed entries."""
+        """Whether a leader may lack committed entries: with `write.caching`, persisted ones may be only in the page
+        cache."""
         self.regressed: tuple[Position, Position] | None = None
         self._alone_in_marker = False
         """Whether the term marker records a `continue_without`, in place of an entry that takes an offset."""
@@ -409,7 +410,7 @@ class RaftNode:
         self.tail.put_back(entries)
 
     def persisted(self, end: Position) -> None:
-        """Everything up to `end` is on disk. Ignored if that part was overwritten since (scenario 25)."""
+        """Record that the log is on disk up to `end`. Ignored if that part was overwritten since (scenario 25)."""
         if end <= self.persisted_end or not (end == self.tail.base or self.tail.contains(end)):
             return
         self.persisted_end = end

@@ -41,7 +41,7 @@ class LogView(Protocol):
 
     @property
     def compacted(self) -> Offset:
-        """Everything before this offset is compacted: only the newest record of each key is left."""
+        """The offset before which the log is compacted: only the newest record of each key is left."""
 
 
 class Tail:

@@ -12,7 +12,7 @@ class BranchName(str):
     """The full name of a union's record, which also knows the names of the union's other records."""
 
     others: frozenset[str] = frozenset()
-    """Those names, without their namespaces."""
+    """The names of the union's other records, without their namespaces."""
 
     def among(self, names: Iterable[str]) -> BranchName:
         """Note the full names of all records in the union, and return this name."""

@@ -17,7 +17,7 @@ ALL_OFFSETS = -(1 << 63), (1 << 63) - 1
 
 
 def decompress_batch(batch: memoryview, header: Header) -> Buffer:
-    """The same batch without compression, and so with a checksum that does not fit."""
+    """Return a batch without compression. Its checksum is not updated."""
     if not header.codec:
         return batch
     records = decompress(header.codec, bytes(batch[HEADER_SIZE:]), MAX_RECORDS_BYTES)

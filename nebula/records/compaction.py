@@ -59,7 +59,7 @@ class RecordSummary(NamedTuple):
     time: int
     """Relative to the base timestamp."""
     at: int
-    """Where it begins in the uncompressed records, with its length field."""
+    """The index of the record's length field in the uncompressed records."""
     body: int
     """The index of the fields after its timestamp."""
     end: int

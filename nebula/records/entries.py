@@ -43,7 +43,7 @@ class Entry(NamedTuple):
     end: Position
     """The position right after the entry."""
     data: Buffer
-    """Its stored bytes, stamped."""
+    """The entry's stored bytes, with their offset and term."""
     kind: int
     """DATA, TERM_MARKER (covers no offset), VOTERS (a membership change;
     covers one) or TRANSACTION_END (covers one)."""

@@ -116,12 +116,12 @@ class TopicRule(NamedTuple):
     principal: str
     host: str
     operation: str
-    """Its name in lower case."""
+    """The operation's name in lower case."""
     allow: bool
 
 
 class WriterAccess(Enum):
-    """What every writer of a dead letter topic may do with the topic that a letter names."""
+    """The permissions that all writers of a dead letter topic have on the topic that a letter names."""
 
     WRITE = auto()
     """The letter goes back as it is."""

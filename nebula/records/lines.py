@@ -43,9 +43,9 @@ class RecordLine(NamedTuple):
     value: bytes | None
     headers: LineHeaders
     partition: int | None
-    """None: the key selects it."""
+    """The partition; None if the key selects it."""
     timestamp_ms: int | None
-    """None: the current time."""
+    """The record's timestamp; None for the current time."""
     fields: frozenset[str] = frozenset()
     """The names in the line, including any that are not in FIELDS."""
     has_json_key: bool = False

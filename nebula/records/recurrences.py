@@ -29,7 +29,7 @@ class Recurrence:
     """The offset of the last declaration; None if the schedule is gone, or only its progress has been read."""
     from_ms: int = 0
     due_ms: int | None = None
-    """None until it is needed. A new leader thus evaluates no rule that has a progress record."""
+    """The next due time; None until it is needed. A new leader thus evaluates no rule that has a progress record."""
     ended: Offset = -1
     """The offset at which the ID was last cancelled, or got another rule."""
 
@@ -39,7 +39,7 @@ class Recurrences:
 
     def __init__(self) -> None:
         self.states: dict[bytes, Recurrence] = {}
-        """By schedule ID."""
+        """The recurring schedules by their ID."""
         self.unsaved: dict[bytes, None] = {}
         """The IDs whose progress records are missing or outdated (rule 3)."""
 

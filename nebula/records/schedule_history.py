@@ -62,7 +62,7 @@ class TargetCopy(NamedTuple):
 
     @classmethod
     def decode(cls, text: str) -> TargetCopy | None:
-        """None if the text is not the result of `encode`."""
+        """Parse the result of `encode`. Return None for any other text."""
         try:
             copy = cls(**json.loads(text))
             return copy._replace(name=str(copy.name), ends=list(map(int, copy.ends)))
@@ -97,7 +97,7 @@ class UnconfirmedDelivery(NamedTuple):
     schedule_id: bytes
     partition: int
     schedule: StoredSchedule | None
-    """None if compaction has removed it."""
+    """The delivered schedule; None if compaction has removed it."""
     occurrence: Occurrence | None = None
 
 
@@ -107,11 +107,11 @@ class Corrections(NamedTuple):
     delivered: list[bytes]
     """The pending schedules whose records the target has."""
     new_ids: dict[Offset, bytes]
-    """By the offset of a delivered schedule whose record the target lacks, the ID under which to schedule it again."""
+    """The new ID for each delivered schedule whose record the target lacks, by the schedule's offset."""
     advanced: dict[bytes, ScheduleProgress]
     """The progress of the recurring schedules whose pending occurrences the target has."""
     occurrences: dict[Offset, dict[bytes, Occurrence]]
-    """By the offset of a declaration, the occurrences that the target lacks, under their new IDs."""
+    """The occurrences that the target lacks, by the offset of their declaration and by their new ID."""
 
     @property
     def offsets(self) -> set[Offset]:
@@ -152,9 +152,10 @@ class ScheduleHistory:
         self.recurrences = Recurrences()
         self.recovered: set[bytes] = set()
         self.unconfirmed: dict[Offset, UnconfirmedDelivery | None] = {}
-        """By the offset of the tombstone or progress record. None for an occurrence that a cancellation preceded."""
+        """The unconfirmed deliveries, by the offset of their tombstone or progress record. None for an occurrence that
+        a cancellation preceded."""
         self.confirmed_ends: dict[int, Offset] = {}
-        """By partition, the end of the last delivery that both copies have."""
+        """The end of the last delivery that both copies have, by partition."""
         self.unnamed = 0
         """The number of records in incomplete deliveries whose tombstones compaction has removed too."""
         for record in records:

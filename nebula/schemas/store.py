@@ -120,7 +120,7 @@ def _lookup_keys(version: SchemaVersion) -> set[tuple[str, int | str]]:
 
 
 class SchemaStore:
-    """Give it the topic's records in their order."""
+    """The registry's state, which is built by applying its topic's records in order."""
 
     def __init__(self) -> None:
         self.subjects: dict[str, dict[int, SchemaVersion]] = {}

@@ -125,7 +125,7 @@ def is_reshaped(schema: ParsedSchema) -> bool:
 
 @lru_cache(maxsize=64)
 def declared_form(schema: ParsedSchema) -> ParsedSchema:
-    """The same schema, which decodes values to exactly the fields that it declares."""
+    """Return a copy of the schema that decodes values to exactly the fields that it declares."""
     if not is_reshaped(schema):
         return schema
     twin: Any = copy(schema)

@@ -345,7 +345,8 @@ class Chain:
                 raise
 
     def hand_out(self) -> list[Syncable]:
-        """Everything that was written or named since the last call. The caller must request its sync at once."""
+        """Return the files and directories that have changed since the last call. The caller must request its sync at
+        once."""
         return self._unsynced.hand_out(self.active.file)
 
     def unsynced_ranges(self) -> Iterable[UnsyncedRange]:

@@ -124,8 +124,8 @@ class Checkpoint:
 
 
 def _shared(listed: list[tuple[Any, ...]], rows: list[tuple[Any, ...]]) -> tuple[int, int]:
-    """From where to where a list has the first of `rows`, never the last.
-    Retention takes rows from the front, compaction changes any."""
+    """Return the range of `listed` that equals the beginning of `rows`, without their last row. Retention takes rows
+    from the front, compaction changes any."""
     first = bisect_left(listed, rows[0][:1])
     count = min(len(listed) - first, len(rows) - 1)
     return (first, first + count) if listed[first : first + count] == rows[:count] else (0, 0)

@@ -116,7 +116,7 @@ class Directory:
 
 
 class Syncable(Protocol):
-    """Something that a sync round can make durable."""
+    """A file or directory that a sync round can make durable."""
 
     def fileno(self) -> int:
         """The descriptor for fdatasync. If it is -1, call `sync` instead; if it is `PARKED`, there is nothing to do."""

@@ -320,7 +320,8 @@ class NebulaLog(Outlined):
         self._chain.roll()
 
     def dirty_files(self) -> list[Syncable]:
-        """Everything that was written or named since the last call. The caller must request its sync at once."""
+        """Return the files and directories that have changed since the last call. The caller must request its sync at
+        once."""
         return self._chain.hand_out()
 
     def synced(self, end: Position, commit: Position) -> None:
@@ -332,7 +333,7 @@ class NebulaLog(Outlined):
             self._release_quarantine()
 
     def committed(self, commit: Position) -> None:
-        """Everything before `commit` is on a quorum. No checkpoint passes that place.
+        """Record that the log is committed up to `commit`. No checkpoint passes that place.
 
         `synced` reports the commit too. But if a log falls silent, its last commit comes after its last sync.
         """

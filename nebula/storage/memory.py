@@ -86,7 +86,7 @@ class MemoryLog(Outlined):
                 self.outline.note(entry)
 
     def dirty_files(self) -> list[Syncable]:
-        """None: there is nothing to sync."""
+        """Return no files, because there is nothing to sync."""
         return []
 
     def synced(self, end: Position, commit: Position) -> None:

@@ -19,7 +19,7 @@ from nebula.storage.layout import SegmentFiles
 
 @dataclass(slots=True)
 class Removals:
-    """What the `ObsoleteSegments` of a node's logs share."""
+    """The state that the `ObsoleteSegments` of a node's logs share."""
 
     background: Background
     segments: int = 0

@@ -49,7 +49,7 @@ class CompactionPlan:
 
     files: SegmentFiles
     clean: Position
-    """Everything before this place is compacted already."""
+    """The position up to which the log is compacted already."""
     segments: Sequence[Segment]
     """The segments to compact, from the log's first on. They are sealed, committed, and covered by the checkpoint."""
     start: Position
@@ -82,7 +82,7 @@ class ReplacedOffsets:
         self._marks = bytearray()
 
     def add(self, offset: Offset) -> None:
-        """Something is to be done with the record at this offset."""
+        """Mark the record at this offset as one that compaction has to process."""
         at = (offset - self._begin) >> self.SHIFT
         if at >= len(self._marks):
             self._marks.extend(bytes(at + 1 - len(self._marks)))

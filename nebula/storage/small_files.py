@@ -103,7 +103,7 @@ class Cleaning:
 
     generation: int
     clean: Position = START
-    """Everything before this place is compacted."""
+    """The position up to which the log is compacted."""
     running: bool = False
     """Segments may have been replaced since the last checkpoint."""
     replacing: tuple[Position, Position] | None = None

@@ -35,8 +35,8 @@ early. With `SPREAD`, the rest begins while an eighth of the space that was free
 PIECES_PER_FILE = 1 / 8
 """The cost of syncing a file apart from its bytes, in pieces: two small writes and a flush."""
 PIECE_INTERVAL_S = 0.07
-"""At high rates pieces grow, so that they do not follow each other more closely. Otherwise most syncs of the journal
-would meet one: with pieces of 256 kB at 10 MB/s, the median latency nearly doubled."""
+"""The minimum interval between pieces, which therefore grow at high rates. Otherwise most syncs of the journal would
+meet one: with pieces of 256 kB at 10 MB/s, the median latency nearly doubled."""
 MAX_PIECES_AT_ONCE, MAX_FILES_AT_ONCE = 8, 16
 """The limits of one job, in the smallest pieces and in files. More files would be synced by one call for the whole file
 system."""

@@ -20,7 +20,7 @@ from nebula.tables.batches import json_lines
 from nebula.tables.conversion import MAX_EXACT_INT
 
 SMALLEST_NORMAL = 2.3e-308
-"""Below it a double has fewer than 15 digits."""
+"""The magnitude below which a double has fewer than 15 digits."""
 DIGIT_RUNS = bytes(b"0"[0] if each in b"0123456789." else b" "[0] for each in range(256))
 NUMBER_TOKENS = bytes(each if each in b"0123456789.eE+-" else b" "[0] for each in range(256))
 """Tables for `bytes.translate` that blank out everything but numbers."""

@@ -13,7 +13,8 @@ from nebula.testing.faults.named import is_number
 
 Offsets = Mapping[tuple[str, int], int]
 MIN_POLL_S, MAX_POLL_S = 0.02, 0.25
-"""Between these, the pause after a check is a tenth of the wait so far. Checks take the application's CPU time."""
+"""The bounds of the pause after a check, which is a tenth of the wait so far. Checks take the application's CPU
+time."""
 
 
 class NotConsumed(AssertionError):

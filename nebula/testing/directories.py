@@ -59,7 +59,7 @@ def _remove(directory: str) -> None:
 
 @cache
 def _remove_abandoned() -> None:
-    """Once in a process: remove directories of this user whose clusters are gone."""
+    """Remove this user's directories whose clusters are gone. This runs once in a process."""
     with os.scandir(tempfile.gettempdir()) as entries:
         for each in entries:
             with suppress(OSError):  # it is another user's, has no owner, or somebody else removes it

@@ -111,7 +111,7 @@ class ForkServer:
         return self._ask(pid)
 
     def close(self) -> None:
-        """End it, and all that it has started."""
+        """Stop the fork server and all its children."""
         if self.owner == os.getpid():
             self._connection.shutdown(socket.SHUT_RDWR)
             self._wait()
@@ -146,7 +146,7 @@ def prepare() -> None:
 
 
 def fork_server() -> ForkServer:
-    """The one of this process, started on first use. This process may have threads."""
+    """Return this process's fork server, which is started on first use. This process may have threads."""
     global _present
     with _lock:
         if _present is None or _present.owner != os.getpid():

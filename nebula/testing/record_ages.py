@@ -23,7 +23,7 @@ class ClockAdvance(NamedTuple):
     at_ms: int
     """The real time at which it happened."""
     ahead_ms: int
-    """By how much the broker's clock was ahead afterwards."""
+    """The total by which the broker's clock was ahead after this advance."""
     ends: dict[GroupID, Offset]
     """The log end offsets at that time."""
 

@@ -22,9 +22,11 @@ class WireClient:
         login: tuple[str, str] | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """`login`: user and password, if the node wants them; `tls`: whom to trust.
+        """Connect to a node.
 
-        :raises OSError: also if they are wrong.
+        :param login: the user and password, if the node requires them.
+        :param tls: the TLS context, if the node uses TLS.
+        :raises OSError: the connection or the authentication has failed.
         """
         self._socket = socket.create_connection(address, timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -1,4 +1,4 @@
-"""What Java's assignors make of a table of groups, as they answered once (kafka-clients 4.4.0).
+"""The recorded results of Java's assignors for a table of groups (kafka-clients 4.4.0).
 
 ``python -m tests.assignors.assigned`` asks them again and renews the table;
 it needs a JDK and the jars of the interop tests.

@@ -1,4 +1,4 @@
-"""What every command has in common: help that is quick, wrong words answered with the right ones, errors in a line."""
+"""Behavior of all commands: fast help, suggestions for misspelled words, and one-line errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the demo counts while its nodes are broken."""
+"""The demo's counts while its nodes fail."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `nebula doctor` makes of what the nodes tell."""
+"""The findings that `nebula doctor` derives from the nodes' reports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node tells that has just secured itself."""
+"""The messages of a node that has secured itself at its first start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `nebula explain GROUP` and `nebula group describe` say of members that crashed and of rebalances."""
+"""Crashed members and rebalances in `nebula explain GROUP` and `nebula group describe`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `nebula doctor` says on the way from an open cluster to a secured one."""
+"""The advice of `nebula doctor` while an open cluster is being secured."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What callers pass: what is clear is taken, the same by all clients; anything else is refused at once, by name."""
+"""Argument checks: all clients accept the same values, and refuse others at once, naming the argument."""
 
 from __future__ import annotations
 

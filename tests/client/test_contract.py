@@ -1,5 +1,4 @@
-"""What all three clients promise: each program here runs with threads, with asyncio and with Twisted,
-against a real broker."""
+"""The contract of the three clients: each program runs with threads, asyncio and Twisted, against a real broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the blocking client does with pending records at exit, at a signal and after a fork, without a process."""
+"""The blocking client's pending records at exit, at a signal and after a fork, tested without a process."""
 
 import signal
 from types import SimpleNamespace

@@ -1,4 +1,4 @@
-"""What a caller learns when its wait for the I/O thread ends early."""
+"""The result that a caller gets when its wait for the I/O thread ends early."""
 
 import asyncio
 

@@ -1,4 +1,4 @@
-"""What a queue's worker tells the leader about each job, and what it does when locks or acknowledgements are lost."""
+"""The acknowledgements of a queue's worker, and its handling of lost locks and acknowledgements."""
 
 from threading import Event
 

@@ -1,4 +1,4 @@
-"""The same worker with and without its short paths, over TLS with SASL, while processes get signals."""
+"""A worker with and without its short paths, over TLS with SASL, while processes get signals."""
 
 from __future__ import annotations
 

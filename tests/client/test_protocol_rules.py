@@ -1,5 +1,4 @@
-"""What Kafka's protocol asks of a client beyond the form of its messages:
-when to wait, whom to ask, when to try again."""
+"""The rules of Kafka's protocol for a client: when to wait, which node to ask, and when to retry."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a publish or a transaction reports for each response: stored, certainly not stored, or unknown."""
+"""The outcome of a publish or a transaction for each response: stored, certainly not stored, or unknown."""
 
 from nebula import errors as raised
 from nebula.client.core.connections import apis

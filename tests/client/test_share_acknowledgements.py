@@ -1,4 +1,4 @@
-"""What a loop or a poll in a share group acknowledges, and which refusals reach the program."""
+"""The acknowledgements of a loop or a poll in a share group, and the refusals that reach the program."""
 
 from contextlib import nullcontext
 

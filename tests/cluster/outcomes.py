@@ -1,4 +1,4 @@
-"""What groups answer or refuse, as values that tests can compare."""
+"""The responses and refusals of groups, as values that tests can compare."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may do what, as the cluster's state keeps it."""
+"""Access control in the cluster's state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What retention and compaction decide: which segments are deleted, and which are kept for groups."""
+"""The decisions of retention and compaction: which segments are deleted, and which are kept for groups."""
 
 from __future__ import annotations
 

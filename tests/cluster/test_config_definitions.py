@@ -1,4 +1,4 @@
-"""What follows from the definition of a topic config."""
+"""The behavior that is derived from the definition of a topic config."""
 
 from unittest import mock
 

@@ -1,5 +1,5 @@
-"""What groups cost at ten times the size.
-If one of these failed, a large group would make its coordinator stand still."""
+"""The cost of groups at ten times the size. If one of these failed, a large group would make its coordinator stand
+still."""
 
 from __future__ import annotations
 

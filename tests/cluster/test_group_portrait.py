@@ -1,4 +1,4 @@
-"""What a group tells people who ask why it does not read."""
+"""The description of a group that explains why it does not consume."""
 
 from __future__ import annotations
 

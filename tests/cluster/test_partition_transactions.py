@@ -1,4 +1,4 @@
-"""What a replica knows of the transactions in its partition, and of the producers that write them."""
+"""A replica's state for the transactions in its partition, and for their producers."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What a replica remembers of idempotent producers: how much it may become, who is forgotten first,
-and how it is saved."""
+"""A replica's state for idempotent producers: its size limit, its order of eviction, and its snapshots."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who reads which partitions of a share group."""
+"""The assignment of partitions to the members of a share group."""
 
 from __future__ import annotations
 

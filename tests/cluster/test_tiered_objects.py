@@ -1,4 +1,4 @@
-"""What a partition's objects cover, when they expire, and the retention of local files."""
+"""The offsets that a partition's objects cover, their expiry, and the retention of local files."""
 
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,4 +1,4 @@
-"""What a topic demands of records: who is refused and by what name, and what of a header is corrected."""
+"""The validation of records: refusals, their error codes, and corrections of headers."""
 
 from __future__ import annotations
 

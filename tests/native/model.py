@@ -1,4 +1,4 @@
-"""What a lane must make of a client's bytes, in Python and without a node: `take`."""
+"""A Python model of the fast path's handling of a client's bytes, without a node: `take`."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""What a user does first, as a script for any operating system.
-It needs only an installed Nebula, and exits with 1 at the first failure.
+"""A user's first steps, as a script for any operating system. It needs only an installed Nebula, and exits with 1 at
+the first failure.
 
 python tests/platforms/tour.py              starts the test broker (Linux and macOS)
 python tests/platforms/tour.py HOST:PORT    uses a running broker that is reserved for this (Windows)

@@ -1,4 +1,4 @@
-"""What compaction leaves of batches."""
+"""The batches that compaction produces."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a repair cuts off is kept until the other replicas have sent it again (scenario 7)."""
+"""The segments that a repair cuts off are kept until the other replicas have sent them again (scenario 7)."""
 
 from __future__ import annotations
 

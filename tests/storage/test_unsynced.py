@@ -1,4 +1,4 @@
-"""What a start finds and no sync vouches for: it can be read, and may be nowhere but in the page cache."""
+"""Unsynced data that a start finds: it can be read, but may be only in the page cache."""
 
 from __future__ import annotations
 

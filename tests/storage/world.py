@@ -1,4 +1,4 @@
-"""What the storage tests share: a simulated disk that can stop at any operation, and a log built from a script."""
+"""Fixtures of the storage tests: a simulated disk that can stop at any operation, and a log built from a script."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a machine's workers are started with."""
+"""The settings of a machine's worker nodes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the process tests share: a load that remembers its answers, and a case with three nodes that checks them."""
+"""Fixtures of the process tests: a load that records its responses, and a case with three nodes that checks them."""
 
 from __future__ import annotations
 

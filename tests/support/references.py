@@ -1,4 +1,4 @@
-"""What texts refer to, and whether it is there: rules, scenarios, gotchas, modules.
+"""Checks the references in texts to rules, scenarios, gotchas and modules.
 
 These are the forms, in docstrings, comments and the manual:
 

@@ -1,5 +1,4 @@
-"""What the client tests share: one cluster per module, topics of their own, and what is stored,
-read without a client."""
+"""Fixtures of the client tests: one cluster per module, separate topics, and reading stored data without a client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What several tests have hypothesis draw."""
+"""Hypothesis strategies that several tests share."""
 
 from hypothesis import strategies as st
 

@@ -1,4 +1,4 @@
-"""The same seeded records go in through every entrance and come out through every exit. librdkafka is the reference."""
+"""Seeded records are written through every input and read through every output. librdkafka is the reference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a test run that is killed leaves behind."""
+"""The directories that a killed test run leaves behind."""
 
 from __future__ import annotations
 

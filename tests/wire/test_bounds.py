@@ -1,4 +1,4 @@
-"""What hostile bytes may cost, and what is refused instead of guessed."""
+"""The cost of decoding untrusted input, and the input that is refused."""
 
 from __future__ import annotations
 

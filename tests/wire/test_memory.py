@@ -1,4 +1,4 @@
-"""What one request can cost: bounded memory, whatever the bytes (scenarios 74, 75)."""
+"""One request takes bounded memory, whatever its bytes (scenarios 74, 75)."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ class CallTransport(Protocol):
 
 
 class PeerCalls:
-    """Has this node's handlers, and makes calls to any node."""
+    """Holds this node's call handlers, and makes calls to any node."""
 
     def __init__(self, me: NodeName, transport: CallTransport, clock: Clock) -> None:
         self._me = me

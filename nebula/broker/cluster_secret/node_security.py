@@ -179,7 +179,7 @@ class NodeSecurity(NodeService):
             self._previous_certificate.serve_peers()
 
     def operations(self) -> Iterator[AdminOperation]:
-        """Those of `nebula token` and `nebula secret`. The values of their orders are secret."""
+        """Yield the operations of `nebula token` and `nebula secret`. The values of their orders are secret."""
         yield AdminReport("security", ReportAcl.NOTHING, lambda request: self.security_report(request.reader))
         for name, audit_name, run in (
             ("invite/", "Token invite", self._invite),

@@ -36,6 +36,6 @@ class PreviousCertificate:
             asked.addCallback(self._trust.adopt).addErrback(self._failed, name)
 
     def _failed(self, failure: Failure, name: NodeName) -> None:
-        """Ask it again."""
+        """Let the node be queried again after a failed call."""
         failure.trap(NebulaError)
         self._asked.discard(name)

@@ -259,7 +259,7 @@ class RotationOrder:
     _rotation: Rotation
     _calls: PeerCalls
     _up: Callable[[NodeName], bool]
-    """Is there a link to that node?"""
+    """Returns whether there is a link to a node."""
     _clock: Clock
     _stop: Callable[[], object]
     """Ends this node in order."""

@@ -110,7 +110,7 @@ class Identity:
         return Voter(self.node, self.incarnation)
 
     def save(self) -> None:
-        """Make it durable before anything is built on it."""
+        """Write the identity durably, before anything depends on it."""
         stored = {
             "node": self.node + (NEWER if self.level >= STORED_LEVEL else ""),
             "incarnation": self.incarnation,

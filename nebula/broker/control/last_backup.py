@@ -30,7 +30,7 @@ class LastBackup(NodeService):
         self._clock = clock
 
     def _age_s(self) -> int | None:
-        """None if no backup is recorded."""
+        """Return the age of the last backup, or None if none is recorded."""
         time_ms = self._view.state.last_backup_ms
         return max(0, self._clock.wall_ms() - time_ms) // 1000 if time_ms else None
 

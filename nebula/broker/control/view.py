@@ -54,8 +54,8 @@ class ClusterView(ReplicaListener):
         self.me = me
         """This node and its disk."""
         self.caught_up = False
-        """Everything that was decided before this node's start is applied here.
-        Until then it may not know of a topic."""
+        """Whether this node has applied all commands that were committed before its start. Until then it may not know
+        of a topic."""
         self.is_stale = False
         """Other nodes have applied commands that do not reach this one, so its ACLs may be outdated.
         It serves no clients then."""
@@ -64,7 +64,7 @@ class ClusterView(ReplicaListener):
         self.hung_disks: frozenset[NodeName] = frozenset()
         """The nodes whose syncs do not complete. The node's fitness checks set these three."""
         self.controller: Controller | None = None
-        """None until the cluster is formed."""
+        """This node's part of the controller; None until the cluster is formed."""
         self._replicas = replicas
         self._presence = presence
         self._links = links

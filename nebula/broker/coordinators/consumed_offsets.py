@@ -127,8 +127,8 @@ class ConsumedRounds:
         return rows
 
     async def _floors(self, idle_ms: int, shards: list[GroupShard]) -> Floors:
-        """By topic and partition, how far the groups of these shards have read.
-        The scan spans several reactor turns."""
+        """Return how far the groups of these shards have read, by topic and partition. The scan spans several reactor
+        turns."""
         found, since_ms = Floors(), self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
         for shard in shards:
             # This comes first, so that a partition whose first commit arrives between the scans is in one of them.

@@ -112,7 +112,7 @@ class PartitionLag(NamedTuple):
     first_retry: Offset | None = None
     """A worker's first record that waits for a retry."""
     scheduled: int = 0
-    """In the first partition of a share group's retry topic: the retries that have yet to arrive in that topic."""
+    """The retries that have yet to arrive in a share group's retry topic. They count in its first partition."""
 
     @property
     def next_offset(self) -> Offset:

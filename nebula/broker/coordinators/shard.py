@@ -160,7 +160,7 @@ class OpenValue(NamedTuple):
 
     offset: Offset
     value: bytes | None
-    """None: another one has replaced it already."""
+    """The value; None if a later one has already replaced it."""
 
 
 class Loading:

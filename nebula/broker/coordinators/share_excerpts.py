@@ -33,7 +33,8 @@ class ShareExcerpts:
         """:param memory: the size of all indexed batches from which the process indexes no more."""
         self._memory = memory
         self._kept: dict[tuple[Offset, int], IndexedBatch | None] = {}
-        """By base offset and checksum, with the latest use last. None for a batch that is sent whole."""
+        """The cached batches by base offset and checksum, with the most recently used last. None for a batch that is
+        sent whole."""
         self._is_used, self._used_at = False, 0.0
         """Whether a fetch has needed them since the last call of `expire`, and when a call has last found that."""
         self._has_spare_memory = True

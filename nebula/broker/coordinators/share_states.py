@@ -239,8 +239,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
     # ── notices to the partitions' leaders ────────────────────────────────────────────────────────────────────────────
 
     def tick(self) -> None:
-        """Also remind the leaders of waiting dead letters.
-        A new leader would otherwise read a state only when a member fetches."""
+        """Do the periodic work, and remind the leaders of waiting dead letters. A new leader would otherwise read a
+        state only when a member fetches."""
         super().tick()
         if self.now() >= self._next_notice_at:
             self._next_notice_at = self.now() + DEAD_LETTER_NOTICE_INTERVAL_S

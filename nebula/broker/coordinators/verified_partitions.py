@@ -22,12 +22,13 @@ from nebula.native.boundary import TransactionPermit
 
 
 class VerifiedPartitions(ReplicaListener):
-    """Has at most one permit for each open transaction that includes a partition led by this node."""
+    """Holds at most one permit for each open transaction that includes a partition led by this node."""
 
     def __init__(self, replicas: Replicas) -> None:
         self._replicas = replicas
         self.permits: dict[int, TransactionPermit] = {}
-        """By producer ID, and shared with the fast path. A permit has no groups while its request is in flight."""
+        """The permits by producer ID, which the fast path shares. A permit has no groups while its request is in
+        flight."""
         self._awaited_delegations: set[ProducerEpoch] = set()
 
     def of(self, name: str, asker: ProducerEpoch) -> dict[GroupID, int]:

@@ -72,8 +72,10 @@ class DataDirectory:
         failed: Callable[[BaseException], None],
         system: System = SYSTEM,
     ) -> None:
-        """`open_files`: the maximum number of open files; 0 for half of the process's limit.
-        `failed` is called when a background write fails.
+        """Open the data directory.
+
+        :param open_files: the maximum number of open files; 0 for half of the process's limit.
+        :param failed: called when a background write fails.
 
         :raises StartRefused: the directory cannot be used, or is in use.
         """

@@ -93,8 +93,8 @@ def syncfs_from_now(path: str) -> SyncFileSystem | None:
 
 
 SYNCFS_FROM_FILES = 32
-"""From this many files on, one syncfs is cheaper than their own syncs.
-It also waits for the dirty pages of other programs."""
+"""The number of files from which one syncfs is cheaper than separate syncs. It also waits for the dirty pages of other
+programs."""
 
 
 class FileSystemSync:
@@ -287,7 +287,7 @@ class System(Protocol):
 
 
 class RealSystem:
-    """The one that this process runs on."""
+    """The operating system that this process runs on."""
 
     files: FileCalls = FILES
     rng: random.Random = random.SystemRandom()

@@ -94,7 +94,7 @@ class LedLetters:
         ]
 
     async def _ask_for_resent_offsets(self, topic: str) -> dict[int, tuple[Offset, str]] | None:
-        """None if they are unknown."""
+        """Return the offsets up to which a topic's letters were resent, or None if they are unknown."""
         if (location := self._groups.locate(resend_group(topic))) is None:
             return {}
         leader = self._cluster.live_leader(location[1])[0]

@@ -28,7 +28,8 @@ class WaitingRetries:
     def __init__(self, cluster: ClusterView, groups: Coordinators, lag: LagWatch, turns: Turns) -> None:
         self._cluster, self._groups, self._lag, self._turns = cluster, groups, lag, turns
         self.counts: dict[str, int | None] = {}
-        """By group; None if its retry topic is unavailable. Its delayed jobs are as old as its lag."""
+        """The waiting retries of each group; None if its retry topic is unavailable. Its delayed jobs are as old as its
+        lag."""
         self.measurement = Measurement(turns.clock, self._step)
 
     async def scheduled(self, group: str) -> int | None:

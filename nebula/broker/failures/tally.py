@@ -86,7 +86,7 @@ class LetterTally:
 
     def __init__(self) -> None:
         self._spans: list[CountedSpan] = []
-        """In the order of their offsets. There may be gaps between them."""
+        """The counted spans, in the order of their offsets. There may be gaps between them."""
         self._start: Offset = 0
         self.totals: ErrorCounts = {}
 

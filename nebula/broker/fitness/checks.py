@@ -31,20 +31,20 @@ DEAD_DISK_S = 60.0
 MAX_REPAIRS = 2
 """One corrupt replica is bit rot, and is repaired by itself. Several at once are a failing disk."""
 MAX_METADATA_LAG_S = 6.0
-"""Longer than it takes to move the controller away from a cut link,
-and short enough to enforce a revoked ACL within 10 s."""
+"""The maximum lag behind the controller. It is long enough to move the controller away from a cut link, and short
+enough to enforce a revoked ACL within 10 s."""
 MAX_COMMIT_WAIT_S = 8.0
 """Longer than the other rows take to explain a stall, on this node or on a follower."""
 
 
 class Observations(NamedTuple):
-    """What a node has measured of itself. The defaults are those of a fit node."""
+    """A node's measurements of itself. The defaults are those of a fit node."""
 
     node: NodeName
     is_disk_full: bool = False
     """Whether the node refuses records, because a write has found no space or no inode."""
     lacks_descriptors: bool = False
-    """Whether it refuses records, because it could not open a file."""
+    """Whether the node refuses records, because it could not open a file."""
     lacks_inodes: bool = False
     has_free_bytes: bool = True
     is_in_memory: bool = False
@@ -79,11 +79,10 @@ class Storage(IntEnum):
 
     RELIABLE = 0
     UNRELIABLE = 1
-    """They store records now, but too slowly for an election, or not for long. No node is safe to stop that leaves them
-    needed.
-    """
+    """The replicas store records now, but too slowly for an election, or not for long. Another node is not safe to stop
+    if a quorum would then need them."""
     FAILED = 2
-    """They store nothing, so a partition that needs them accepts no writes."""
+    """The replicas store nothing, so a partition that needs them accepts no writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

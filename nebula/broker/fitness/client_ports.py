@@ -59,7 +59,7 @@ class _ProbingPeer:
 
 
 class ClientPorts:
-    """Has this node's client ports probed, and probes those of its peers."""
+    """Asks peers to probe this node's client ports, and probes theirs."""
 
     def __init__(self, me: NodeName, peers: Peers, listeners: Listeners) -> None:
         self._me = me

@@ -43,7 +43,7 @@ class PromptConnection(ProtocolWrapper):
     responses = 0
     """Responses in progress."""
     active_at = 0.0
-    """When it was opened, received data, or finished a response."""
+    """The last time at which the connection was opened, received data, or finished a response."""
     _channel: Any = None
     _head = b""
     _abort_timer: IDelayedCall | None = None
@@ -75,8 +75,8 @@ class PromptConnection(ProtocolWrapper):
             self.factory.working.discard(self)
 
     def evict(self) -> None:
-        """Close it. The end of a finished download may still be in the send buffer,
-        so an idle connection is closed gracefully."""
+        """Close the connection. The end of a finished download may still be in the send buffer, so an idle connection
+        is closed gracefully."""
         if self._channel is None or self.receiving:
             self.transport.abortConnection()  # type: ignore[union-attr]
         else:

@@ -55,7 +55,7 @@ def describe_bytes(
 
 
 def describe_hidden_bytes(data: Buffer | None) -> RecordPart | None:
-    """The same for bytes that may not be shown."""
+    """Describe a key or value that the user may not see, by its size alone."""
     return None if data is None else {"kind": "hidden", "text": "", "bytes": len(data), "cut": False}
 
 

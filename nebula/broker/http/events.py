@@ -74,7 +74,7 @@ class Stream:
         request.registerProducer(self, True)
 
     def send(self, data: bytes) -> None:
-        """Send it, or hold it while the socket is full."""
+        """Send an event, or queue it while the socket's buffer is full."""
         if self.closed:
             return
         if not self._full:

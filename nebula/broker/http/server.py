@@ -90,10 +90,10 @@ class Page(Resource):
 
 
 class RefusalPage(Page):
-    """The same words for whatever is asked."""
+    """Responds to every request with the same refusal."""
 
     def render(self, request: Request) -> int:
-        """Say it, by whichever method it is asked."""
+        """Send the refusal for any HTTP method."""
         return self.render_GET(request)
 
 
@@ -456,7 +456,7 @@ class PacedResponse(PacedSender):
 
 
 class RestLeaf(Resource):
-    """Everything below PATHS."""
+    """Serves the routes below PATHS."""
 
     isLeaf = True
     log = Logger()

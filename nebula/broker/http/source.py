@@ -71,7 +71,7 @@ class HttpCall(NamedTuple):
 
     @property
     def accepts_events(self) -> bool:
-        """Whether it asks for server-sent events, as every `EventSource` does."""
+        """Whether the request asks for server-sent events, as every `EventSource` does."""
         return self.method == "GET" and EVENTS in self.headers.get("accept", "")
 
     def content(self) -> bytes:

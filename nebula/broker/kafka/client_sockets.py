@@ -389,7 +389,7 @@ class WritableTopics:
         self.caller: Caller | None = None
         """The holder of the grants."""
         self.scope: GrantScope | None = None
-        """What the grants cover; None if there are none."""
+        """The scope of the connection's grants; None if it has none."""
         self.is_fetching = False
         """Whether the connection was offered to the fast path after a fetch request."""
         self.next_permit_at = 0.0

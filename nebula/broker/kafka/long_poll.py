@@ -50,7 +50,7 @@ class LongPoll(Generic[A]):
         self._finish = finish
         self._watched: list[WatchedPartition] = []
         self._timer: Timer | None = None
-        """None once the timeout has expired."""
+        """The timer of the timeout; None once it has expired."""
         self._waits = False
         """True until the request is completed or abandoned."""
         self._trying = False

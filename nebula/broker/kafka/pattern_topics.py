@@ -70,7 +70,7 @@ class PatternTopics:
     def __init__(self, cluster: ClusterView, groups: Coordinators, authorizer: Authorizer, turns: Turns) -> None:
         self._cluster, self._groups, self._authorizer, self._turns = cluster, groups, authorizer, turns
         self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
-        """By group and pattern: the topic and ACL versions of the last resolution, and when it began."""
+        """The topic and ACL versions of the last resolution, and when it began, by group and pattern."""
 
     def refresh(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         """Update the topics that match a group's pattern, if they may have changed.

@@ -17,7 +17,7 @@ class LoadReport(TypedDict):
     """A node's last ten seconds."""
 
     bottleneck: Bottleneck | None
-    """None unless the commit budget was used up for at least half of that time."""
+    """The resource that limits the node; None unless the commit budget was used up for at least half of the time."""
     committed_bytes_per_s: int
     clients: list[HeavyClient]
     """The producers that have sent most while they had to wait, in descending order."""

@@ -23,7 +23,7 @@ ACCEPTABLE: tuple[str, ...] = (*get_args(DifferenceKind), *ACTIVITY)
 LASTING = ("topics", "starts", "configs")
 """The differences that are still reported while the source cannot be compared. Losses are in the controller's state."""
 NEEDS_FENCE = "fenced"
-"""In the list of accepted obstacles, it asks for one more check. Earlier releases ignore it."""
+"""An entry in the list of accepted obstacles that asks for one more check. Earlier releases ignore it."""
 MAX_NAMES = 10
 """The maximum number of names in a line."""
 MAX_LINES = 100
@@ -39,7 +39,7 @@ class Obstacle(NamedTuple):
     subject: str = ""
     """The topic or group by which it can be accepted."""
     detail: str = ""
-    """Its part of the line."""
+    """The obstacle's own part of the line that reports it."""
 
     def is_among(self, accepted: Collection[str]) -> bool:
         return self.kind in accepted or f"{self.kind}:{self.subject}" in accepted
@@ -66,7 +66,7 @@ def some(names: Iterable[object]) -> str:
 
 
 def limited(lines: list[str], noun: str) -> list[str]:
-    """At most `MAX_LINES` of these lines, and one that counts the others."""
+    """Return at most `MAX_LINES` lines, and one that counts the others."""
     omitted = len(lines) - MAX_LINES
     return lines if omitted <= 0 else [*lines[:MAX_LINES], f"and {format_count(omitted, f'more {noun}')}"]
 
@@ -77,8 +77,8 @@ class Comparison:
 
     began_at: float
     is_complete: bool
-    """Whether it covers the configs of all topics, and waits for offsets in open transactions.
-    A promotion needs that."""
+    """Whether the comparison covers the configs of all topics, and waits for offsets in open transactions. A promotion
+    needs that."""
     compared: list[str] = field(default_factory=list)
     obstacles: list[Obstacle] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)

@@ -41,9 +41,9 @@ from nebula.wire import errors
 MAX_WAIT_MS = 500
 LOGS_PER_COMMAND = 500
 SILENT_S = 15.0
-"""After this time without a response, the lag is unknown."""
+"""The time without a response after which the lag is unknown."""
 THROTTLED_RESPONSES = 5
-"""After so many responses in a row that a quota has emptied, the status says so."""
+"""The number of consecutive responses that a quota must have emptied before the status reports it."""
 GATHER_S, GATHER_PER_PARTITION_S, MAX_GATHER_S = 0.05, 0.00045, 0.5
 """The pause after a response that was not full.
 Fewer, larger fetches take less CPU time, and each costs some for every partition."""

@@ -34,9 +34,9 @@ OFFSET_UNITS = 30
 """The cost of comparing and encoding one offset, in units of `Pace`."""
 NOT_COPYING = -1
 OffsetOutcome = Literal["equal", "moved", "capped", "members", "unknown", "deleted", "pending", "failed", "ahead"]
-"""`moved`: the group continues here. `capped`: the source's offset is beyond the mirror's end. `members`: rule 4.
-`unknown`: rule 3. `deleted`: the source no longer has the offset. `pending`: a commit is in progress here.
-`ahead`: a share group has finished more jobs here."""
+"""The result of copying a group's offset. `moved`: the group continues here. `capped`: the source's offset is beyond
+the mirror's end. `members`: rule 4. `unknown`: rule 3. `deleted`: the source no longer has the offset. `pending`: a
+commit is in progress here. `ahead`: a share group has finished more jobs here."""
 OffsetFinding = tuple[str, OffsetOutcome, str]
 """A group, the outcome for some of its offsets, and an example."""
 

@@ -59,7 +59,7 @@ class PartitionCopy:
         self.stores_log = cluster.finalized(CHECKED_MIRRORS)
         """Whether the controller keeps `log`. Otherwise it is forgotten at the end of the term."""
         self.log = None if self.stores_log else MirroredLog(self.term)
-        """None until it is claimed from the controller."""
+        """The state of the mirrored log; None until it is claimed from the controller."""
         self.next_log: MirroredLog | None = None
         """The value that `log` needs before `append`, if it needs another."""
         self._end: Offset = -1
@@ -70,7 +70,7 @@ class PartitionCopy:
         self.needs_comparison = False
         """The source has none of the log's last records, so nothing is fetched until all records are compared."""
         self.is_compared = False
-        """That comparison has ended, and holds for the next fetch."""
+        """Whether the comparison with the source has ended, and holds for the next fetch."""
         self._pending: list[tuple[Header, bytearray]] = []
         """The batches that `read` has left for `append`."""
         self._pending_end: Offset = 0

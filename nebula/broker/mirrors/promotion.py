@@ -73,7 +73,7 @@ class PromotionFinisher(ClusterListener):
     def __init__(self, cluster: ClusterView, replicas: Replicas, clock: DatedClock, turns: Turns) -> None:
         self._cluster, self._replicas, self._clock, self._turns = cluster, replicas, clock, turns
         self._candidates = {SCHEMAS_TOPIC}
-        """It and the schedule topics."""
+        """The registry's topic and the schedule topics."""
         self._running: dict[str, Deferred[None]] = {}
         cluster.listen(self)
 

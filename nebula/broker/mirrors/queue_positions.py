@@ -79,7 +79,7 @@ class MirroredQueues:
         return [(name, outcome, example) for outcome, example in examples.items()]
 
     def _key(self, mirror: str, name: str, row: SourcePosition) -> ShareKey | None:
-        """None unless the mirror fills that topic."""
+        """Return the key of a share partition, or None unless the mirror fills its topic."""
         topic = self._cluster.topic(row.topic)
         is_mirrored = topic is not None and mirror_origin(topic.own)[0] == mirror
         return ShareKey(name, topic.topic_id, row.partition) if topic is not None and is_mirrored else None

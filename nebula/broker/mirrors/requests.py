@@ -25,9 +25,9 @@ class MirrorRequest(NamedTuple):
     records: bool
     now: bool
     again: bool
-    """Whether it renews a request for a promotion."""
+    """Whether this request renews one for a promotion."""
     withdraw: bool
-    """Whether it ends that request, or removes a fence."""
+    """Whether this request withdraws a promotion, or removes a fence."""
     fenced: bool
     """Whether the promotion needs a fence on each of the source's topics."""
 

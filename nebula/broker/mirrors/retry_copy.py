@@ -40,7 +40,8 @@ class RetryCopy:
         self.topics: set[str] = set()
         """The retry topics of the copied queues, which the next round mirrors."""
         self._held: dict[str, HeldPositions] = {}
-        """By group. They are not replaced while they wait, or a queue that keeps failing would never get any."""
+        """The held positions of each group. They are not replaced while they wait, or a queue that keeps failing would
+        never get any."""
 
     async def ready_positions(
         self,

@@ -67,7 +67,8 @@ class CopiedConfigs:
     """The configs of a topic of the source, as this cluster takes them."""
 
     own: dict[str, str] = field(default_factory=dict)
-    """Those that the topic gets. Limits that it inherits at the source become its own if the defaults here differ."""
+    """The configs that are set on the topic. Limits that it inherits at the source become its own if the defaults here
+    differ."""
     decisive: dict[str, str] = field(default_factory=dict)
     """The values that the configs of `INHERITED` must have."""
     notes: list[str] = field(default_factory=list)

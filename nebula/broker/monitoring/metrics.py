@@ -318,7 +318,7 @@ class MetricsSnapshot:
     """All metrics, at about one moment. They are taken on the reactor's thread, and may become text on any thread."""
 
     def __init__(self, by: str = "partition") -> None:
-        """`by`: "partition", or "topic" for one value for each topic."""
+        """:param by: "partition", or "topic" for one value for each topic."""
         self.by = by
         self.values: list[tuple[str, Labels, float]] = []
         self.histograms: list[tuple[str, Labels, list[tuple[str, int]], float]] = []

@@ -20,7 +20,7 @@ class ExpectedPartition(NamedTuple):
 
     name: str
     topic: str | None
-    """None for the controller's Raft group."""
+    """The topic's name; None for the controller's Raft group."""
     partition: int | None
     group: GroupID
     hosts: tuple[NodeName, ...]

@@ -12,13 +12,13 @@ from nebula.model import NebulaError, NodeName
 
 
 class NodeStatus(NamedTuple):
-    """What a node reports of itself."""
+    """The status that a node reports to its peers."""
 
     node: NodeName
     unfit: list[str]
     """The names of the fitness checks that it fails."""
     applied: int
-    """How far it has applied the controller's log."""
+    """The offset up to which the node has applied the controller's log."""
     has_controller: bool
     unanswered: list[NodeName]
     """The peers that have missed a probe."""
@@ -27,7 +27,7 @@ class NodeStatus(NamedTuple):
     passes_small: list[NodeName]
     """The peers whose cut links pass small packets. A node that sends no large ones cannot find that out by itself."""
     link_fault: str
-    """Its finding about its own links, if any. Its health report may be too large to cross them."""
+    """The fault that the node has found in its own links, if any. Its health report may be too large to cross them."""
     was_sync_slow: bool
     """Whether its latest sync was slow, or an unfinished one is."""
 

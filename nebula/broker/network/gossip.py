@@ -95,7 +95,7 @@ class GossipProtocol(DatagramProtocol):
         self.apart: set[tuple[str, int]] = set()
         """Addresses to which nothing is sent, because a development cluster simulates a cut link."""
         self._host = ""
-        """Where it listens."""
+        """The host on which the gossip port listens."""
         self._resolved: dict[str, tuple[str, float]] = {}
         """For each host name, its address ("" while it is being resolved or is unknown) and the time to
         resolve it again."""

@@ -67,7 +67,7 @@ class NamedConnection(ClientFactory):
         look_up(reactor, name).addCallbacks(self._begin, self._fail)
 
     def disconnect(self) -> None:
-        """Close it, or give up."""
+        """Close the connection, or stop trying to connect."""
         self._stopped = True
         if self._connector is not None:
             self._connector.disconnect()

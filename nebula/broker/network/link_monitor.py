@@ -57,7 +57,7 @@ class _Peer:
     status_stamp: ProcessStamp | None = None
     """The stamp of `status`, if it has one."""
     responded: bool = False
-    """Whether it has responded in this round, on any path."""
+    """Whether the peer has responded in this round, on any path."""
     relay: NodeName | None = None
     """The third node through which it has responded last."""
     stamp: ProcessStamp | None = None

@@ -290,7 +290,7 @@ class FramedProtocol(Protocol):
             transport.loseConnection()
 
     def _peer(self) -> str:
-        """The other side, for the log."""
+        """Return the peer's address, for log messages."""
         address = self._transport.getPeer()
         return text_of((address.host, address.port)) if hasattr(address, "port") else str(address)
 

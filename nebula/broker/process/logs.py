@@ -192,7 +192,7 @@ class SharedLogFile(LogFile):
 
 
 def shared_log_file(path: str) -> SharedLogFile:
-    """Open it. SIGUSR1 rotates it, as it does with twistd, unless others rotate it."""
+    """Open a log file. SIGUSR1 rotates it, as it does with twistd, unless others rotate it."""
     file: SharedLogFile = SharedLogFile.fromFullPath(path)
 
     def rotate() -> None:

@@ -24,7 +24,7 @@ Linux queues eleven unread ones (net.unix.max_dgram_qlen)."""
 
 
 class Supervisor(NodeService):
-    """The other end of $NOTIFY_SOCKET."""
+    """The service manager that receives this process's notifications at $NOTIFY_SOCKET."""
 
     name = "supervisor"
     log = Logger()

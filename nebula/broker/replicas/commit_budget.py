@@ -71,7 +71,7 @@ SAMPLE_INTERVAL_S, CONNECTION_SAMPLE_INTERVAL_S = 0.05, 0.5
 PROBE = -1
 """The virtual finish time of a probe."""
 MAX_COMPARED_BATCHES = 32
-"""So many of the oldest uncommitted batches are compared with the samples in each tick."""
+"""The number of the oldest uncommitted batches that each tick compares with the samples."""
 
 
 class BudgetAccount:

@@ -41,7 +41,7 @@ class Conditions(NamedTuple):
     is_controller: bool
     is_ticked: bool
     has_led: bool
-    """It leads, or has not reported the loss of its leadership yet."""
+    """Whether the replica leads, or has not reported the loss of its leadership yet."""
 
 
 RULES: dict[str, Callable[[Conditions], bool]] = {

@@ -36,8 +36,11 @@ class UnconfirmedLeaders:
         clock: Callable[[], float],
         patience_s: float,
     ) -> None:
-        """`confirmed`: see `DormantReads.confirmed`.
-        `given_up` is called for dormant leaders that step down after reaching no majority for `patience_s`."""
+        """Create an empty queue.
+
+        :param confirmed: see `DormantReads.confirmed`.
+        :param given_up: called for dormant leaders that step down after reaching no majority for `patience_s`.
+        """
         self._presence = presence
         self._confirmed = confirmed
         self._given_up = given_up

@@ -64,7 +64,7 @@ class Dormancy:
         settings: RaftSettings,
         doubt: Callable[[Iterable[Replica]], None],
     ) -> None:
-        """`doubt`: see `UnconfirmedLeaders.doubt`."""
+        """:param doubt: see `UnconfirmedLeaders.doubt`."""
         self._replicas = replicas
         self._others = others
         self._doubt = doubt
@@ -208,7 +208,7 @@ class Dormancy:
     # ── falling asleep ────────────────────────────────────────────────────────────────────────────────────────────────
 
     def propose_sleep(self) -> None:
-        """Once in `IDLE_CHECK_INTERVAL_S`: make the groups dormant that are led here and need no ticks."""
+        """Make the groups dormant that are led here and need no ticks, once in each `IDLE_CHECK_INTERVAL_S`."""
         now = self._clock()
         if now < self._look_at:
             return

@@ -75,7 +75,7 @@ def counts_as_member(hello: Hello, name: NodeName) -> bool:
 
 
 class ReplicaLinks(Protocol):
-    """The other nodes: messages to their replicas, small calls, and signs of life."""
+    """A replica's interface to the other nodes: Raft messages, calls and liveness."""
 
     heard: dict[NodeName, float]
     """The time of the last message from each node, by the environment's clock."""

@@ -55,8 +55,12 @@ class ReplicaHost:
         gave_up: Callable[[Replica, NebulaError], None] = lambda _replica, _error: None,
         repairs: Repairs | None = None,
     ) -> None:
-        """`failed`: the disk failed, and nothing is carried out any more. `gave_up`: one replica is broken,
-        the others continue. `repairs`: without them, a replica that is corrupt stays closed until the next start."""
+        """Open the ballots, and create the parts that the replicas share.
+
+        :param failed: called when the disk has failed, which stops all replicas.
+        :param gave_up: called when one replica has failed; the others continue.
+        :param repairs: without it, a corrupt replica stays closed until the next start.
+        """
         self.ballots = retry_if_disk_full(
             environment.space, BallotJournal.open, environment.disk, environment.directory, environment.level
         )

@@ -117,7 +117,7 @@ class Members:
         return lead.silence(voter) if lead is not None else float("inf")
 
     def silence_s(self, voter: Voter) -> float | None:
-        """The same in seconds; None for a node that this leader does not feed."""
+        """Return the seconds since a voter's last message, or None if this replica does not replicate to it."""
         lead = self._raft.lead
         peer = lead.peers.get(voter) if lead is not None else None
         return self._raft.now - peer.heard if peer is not None else None

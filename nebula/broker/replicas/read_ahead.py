@@ -26,8 +26,8 @@ STEP_BYTES = 2 << 20
 MIN_LOAD_BYTES = 1 << 20
 """The least that is loaded for a reader that takes a few records at a time."""
 TIMEOUT_S = 2.0
-"""After this time the reader reads by itself.
-A disk whose reads hang then stops the node, and the other nodes take over."""
+"""The time after which a reader stops waiting, and reads by itself. A disk whose reads hang then stops the node, and
+the other nodes take over."""
 
 
 class ColdRange(NamedTuple):
@@ -51,7 +51,7 @@ def find_cold_range(log: NebulaLog, offset: Offset, max_bytes: int) -> ColdRange
 
 @define(eq=False, repr=False)
 class ReadAhead:
-    """Has one job for each reader that waits."""
+    """Runs one background read for each waiting reader."""
 
     _jobs: JobRunner
     _clock: Clock

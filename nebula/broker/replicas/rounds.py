@@ -34,7 +34,7 @@ class Rounds:
     """A cursor for one periodic task that visits all replicas."""
 
     def __init__(self, groups: Mapping[GroupID, Replica]) -> None:
-        """`groups`: all replicas of the node; they may come and go."""
+        """:param groups: the node's replicas, which may change at any time."""
         self._groups = groups
         self._next = 0
 

@@ -16,7 +16,7 @@ from nebula.storage import CorruptLog, NotLocal
 READ_AHEAD_BYTES = 16 << 10
 """The least that is read at once: some dozens of small jobs, and little enough to keep for thousands of partitions."""
 _BATCH = struct.Struct(">qi9xhi30xi")
-"""Of a batch's header: base offset, length, attributes, last offset delta and number of records."""
+"""The fields of a batch's header that are needed: base offset, length, attributes, last offset delta and count."""
 
 
 class TailReader:

@@ -335,7 +335,7 @@ class Scheduler:
         self._error = ""
 
     def in_delivery(self, entries: Iterable[Entry]) -> set[Entry]:
-        """Those of the entries whose delivery has begun, under this leader or an earlier one."""
+        """Return the entries whose delivery has begun, under this leader or an earlier one."""
         taken = set(self._taken)
         return {each for each in entries if each in taken or self.index.is_in_transaction(each)}
 

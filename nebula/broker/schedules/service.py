@@ -55,7 +55,7 @@ class Schedules(NodeService, ClusterListener):
         self._delivery, self._cluster, self._clock = delivery, delivery.cluster, delivery.clock
         self._replicas, self._authorizer, self._calls, self._turns = replicas, authorizer, calls, turns
         self.schedulers: dict[str, Scheduler] = {}
-        """By the name of the schedule topic."""
+        """The schedulers, by the name of their schedule topic."""
         self._steering: dict[str, RetrySteering] = {}
         self._stopped = False
         self._cluster.listen(self)

@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 
 class ReportAcl(Enum):
-    """What a report needs, beyond the permission to describe the configs in which it travels."""
+    """The permission that a report needs, beyond that to describe the configs in which it is sent."""
 
     NOTHING = None
     DESCRIBE_CLUSTER = Operation.DESCRIBE, Resource.CLUSTER

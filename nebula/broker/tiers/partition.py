@@ -73,7 +73,7 @@ class KeptRecords(TypedDict):
     topic: str
     topic_id: str
     partition: int | None
-    """None if the whole topic is deleted."""
+    """The partition's number; None if the whole topic is deleted."""
     before: Offset | None
     until_ms: int
     """When the grace period of the last of them ends."""
@@ -145,7 +145,7 @@ class TieredPartition(ColdReader):
         """Since when the listings have had a gap or a foreign object."""
         self._delete_at = -math.inf
         self._deletions: Deletions | None = None
-        """None until those of the earlier leaders are read."""
+        """The partition's deletions; None until those of the earlier leaders are read."""
         self._purged_before = 0
         """The offset before which an operator has ended the grace period."""
         self.footers_read_until = 0

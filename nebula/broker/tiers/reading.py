@@ -42,7 +42,7 @@ class ColdReader(ABC):
         self._clock = clock
         self._is_closed = False
         self.objects: ObjectList | None = None
-        """None until the bucket was listed in this term."""
+        """The partition's objects; None until the bucket was listed in this term."""
         self.foreign: list[ObjectName] = []
         """The objects of another history than this log's. While there are any, nothing is uploaded or deleted."""
         self.corrupt: dict[ObjectName, str] = {}

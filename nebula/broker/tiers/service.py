@@ -103,7 +103,8 @@ class KeptRecordsReport(TypedDict):
 
 
 class Tiers(NodeService, ReplicaListener):
-    """Without a bucket it only reports that the bucket is missing, and lets topics switch tiered storage off."""
+    """The service for tiered storage. Without a bucket it only reports that the bucket is missing, and lets topics
+    switch tiered storage off."""
 
     log = Logger()
 

@@ -46,7 +46,7 @@ class DeletedJobs:
         self._node = node
         self._now = now
         self._counts: dict[tuple[str, str], tuple[int, float]] = {}
-        """By group and topic, the number of jobs and the time of the last deletion. The latest is last."""
+        """The number of deleted jobs and the time of the last deletion, by group and topic. The latest is last."""
 
     def add(self, tp: TopicPartition, log_start: Offset, end: Offset, queues: Iterable[QueuePosition]) -> None:
         """Note that retention deletes the records between two offsets."""

@@ -28,7 +28,7 @@ TIMES = {
     "message_timeout_ms": "delivery_timeout", "consumer_timeout_ms": "timeout", "retry_backoff_ms": "retry_first",
     "retry_backoff_max_ms": "retry_max", "fetch_wait_max_ms": "fetch_max_wait",
 }  # fmt: skip
-"""The same for spans, which are in seconds here."""
+"""Other clients' names for durations, and the names that they have here, where they are in seconds."""
 TLS = "for TLS, pass ssl_context, such as ssl.create_default_context(cafile=…); with Twisted, pass tls"
 ELSEWHERE = {
     "bootstrap_servers": 'the addresses are the first argument, as in "127.0.0.1:7001,127.0.0.1:7002"',

@@ -86,7 +86,7 @@ class Consume:
     end: Start | None = None
     """Where to stop; None: never. Cannot be used in a group."""
     until_end: bool = False
-    """The same as end="latest"."""
+    """Whether to stop at the current end, as with end="latest"."""
     reset: Start | None = None
     """Where to continue if the next offset is out of range: "earliest", "latest" or a time.
     None: raise `OffsetOutOfRange`."""

@@ -61,7 +61,7 @@ class Loop:
         self._ready.append((call, args))
 
     def at(self, when: float, call: Callable[..., object], *args: Any) -> LoopTimer:
-        """Call it in the first turn at or after `when`."""
+        """Schedule a call for the first turn at or after `when`."""
         timer = LoopTimer(when, call, args)
         self._serial += 1
         heapq.heappush(self._timers, (when, self._serial, timer))
@@ -220,7 +220,7 @@ class Promise(Generic[T]):
         self._callbacks: list[Callable[[Promise[T]], object]] = []
 
     def value(self) -> T:
-        """The value it was resolved with.
+        """Return the promise's result.
 
         :raises BaseException: it was rejected.
         :raises RuntimeError: it is not settled.

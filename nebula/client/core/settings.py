@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 Span = float
 """A positive number of seconds."""
 AtLeastZero = int
-"""At least 0."""
+"""An integer that is not negative. `nebula.client.checked_calls` checks arguments by the names of these aliases."""
 AtLeastOne = int
-"""At least 1."""
+"""A positive integer."""
 Acks = int
 CodecName = str
 Isolation = str

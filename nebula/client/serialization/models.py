@@ -92,7 +92,7 @@ def _stored_names(cls: Any) -> dict[str, str] | None:
 
 
 def _with_classes(value: Any, dumped: Any) -> Any:
-    """What pydantic has dumped of `value`, with `ModelFields` in place of each dict that stands for an instance."""
+    """Return pydantic's dump of `value`, with `ModelFields` in place of each dict that stands for an instance."""
     if (
         dumped.__class__ is not dict
         and isinstance(value, ARRAYS)

@@ -477,7 +477,7 @@ def _with_default(tree: Any, path: tuple[Any, ...], value: Any) -> Any:
 
 
 def _schema_of_hint(hint: Any, seen: dict[type, CoreNode]) -> CoreNode:
-    """What pydantic 1 has no function for: a core schema, with the types that `Slot` tells apart."""
+    """Build a core schema with the types that `Slot` tells apart. Pydantic 1 has no function for that."""
     cls, arguments = get_origin(hint) or hint, get_args(hint)
     inner = [_schema_of_hint(each, seen) for each in arguments[: 1 if cls is Annotated else None]]
     if cls in (Union, UnionType, Annotated) or not isinstance(cls, type):

@@ -57,7 +57,7 @@ class ConsumerMember(AssignedMember[TopicIdPartition]):
     """The regular expression for the names of more topics; empty if there is none."""
     assignor: str | None = None
     classic: ClassicPart | None = None
-    """None: it speaks the consumer protocol."""
+    """The state of a member that uses the classic protocol; None for the consumer protocol."""
 
     @property
     def subscription_fields(self) -> tuple[object, ...]:

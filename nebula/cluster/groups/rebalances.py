@@ -117,7 +117,7 @@ class SeenEpoch:
     members: frozenset[AssignedMember[Any]]
     topics_hash: int
     rebalance: Rebalance | None = None
-    """The one that is not over."""
+    """The rebalance in progress, if any."""
 
 
 class EpochHistory:
@@ -132,7 +132,7 @@ class EpochHistory:
         self._seen[group] = SeenEpoch(group.epoch, frozenset(group.roster), group.topics_hash)
 
     def observe(self, group: AnyAssignedGroup, now: float) -> None:
-        """Something about the group has changed."""
+        """Update the history after a change of the group."""
         seen = self._seen.get(group)
         if seen is None:  # a new one; members of the classic protocol were there before it
             before = frozenset(member for member in group.roster if member.speaks_classic)

@@ -39,7 +39,7 @@ class AcknowledgementBatch(NamedTuple):
     not_started: bool = False
     """Whether the member has not looked at the records that it releases. This delivery then does not count."""
     interrupted: bool = False
-    """With `not_started`: the records did start, and an orderly stop has interrupted them."""
+    """Whether an orderly stop has interrupted records that had started. It is used with `not_started`."""
     lock_lost: bool = False
     """Whether the member accepts these records although it may have lost their locks."""
 

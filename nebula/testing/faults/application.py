@@ -33,7 +33,7 @@ class Application:
         self.restarts = 0
         """How often the process has been started again."""
         self.failures = 0
-        """How often it has failed by itself. Each run of a test counts from 0."""
+        """The number of times that the application has failed by itself. Each run of a test counts from 0."""
         self.is_stopping = False
         self._has_crashed = False
         self.requests: dict[str, ClientRequest] = {}

@@ -134,7 +134,8 @@ class FaultInjector:
         self._waits: dict[Deferred[None], FaultTarget | None] = {}
         """The delays in progress, each with the group whose heartbeat ends it."""
         self._failed_commits: dict[str, tuple[float, dict[tuple[str, int], int]]] = {}
-        """By group, when a fault last failed a commit outside a transaction, and the offsets of such commits."""
+        """The time at which a fault last failed a commit outside a transaction, and the offsets of such commits, by
+        group."""
         self._accepting_late: set[str] = set()
         """The members of share groups that accept a finished job even after its lock has expired."""
         self.applications: list[Application] = []

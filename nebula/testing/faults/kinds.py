@@ -31,7 +31,7 @@ class RequestFaultKind(NamedTuple):
     """One kind of fault."""
 
     scope: str
-    """What the first argument of its method names."""
+    """The kind of resource that the first argument of the fault's method names."""
     apis: frozenset[str]
     text: str
 

@@ -1,4 +1,4 @@
-"""What a client's request is aimed at, and how its retry is recognized."""
+"""Finds the target of a client's request, and recognizes its retries."""
 
 from __future__ import annotations
 

@@ -105,7 +105,7 @@ class GroupReads:
 
 @dataclass(slots=True)
 class PartitionHistory:
-    """Everything that is known of one partition of a topic, from the topic's creation to its deletion."""
+    """The observations of one partition, from its topic's creation to its deletion."""
 
     topic: str
     partition: int

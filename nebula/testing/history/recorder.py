@@ -78,7 +78,7 @@ class RecordedSender:
         self._sent: list[_Sent] = []
 
     def send(self, topic: RecordedTopic, key: bytes | None = None, *, tombstone: bool = False) -> int:
-        """Call it before a record is sent. Returns its number; the record must carry that and the writer's name."""
+        """Register a record before it is sent. Returns its number; the record must carry that and the writer's name."""
         number = len(self._sent)
         self._sent.append(_Sent(topic, key, tombstone))
         self._writer.sent.append(topic.name)
@@ -124,7 +124,8 @@ class RecordedTopic:
     def __init__(self, history: History, name: str, retained: bool, compacted: bool) -> None:
         self.name = name
         self.retained, self.compacted = retained, compacted
-        """Set them before the cluster is asked to delete old records or to compact, and leave them set."""
+        """Whether retention or compaction may have removed records. Set each before the cluster is asked to, and leave
+        it set."""
         self.ended = False
         self.history = history
         self.partitions: dict[int, _Part] = {}
@@ -134,11 +135,12 @@ class RecordedTopic:
         return self.partitions.setdefault(partition, _Part())
 
     def end(self) -> None:
-        """Call it before the cluster is asked to delete the topic. What clients see from now on does not count."""
+        """Mark the topic as ended, before the cluster is asked to delete it. What clients see from now on does not
+        count."""
         self.ended = True
 
     def trim(self, partition: int, offset: int) -> None:
-        """Call it before the records before `offset` are deleted."""
+        """Record that the records before `offset` are about to be deleted."""
         part = self.part(partition)
         part.trimmed = max(part.trimmed, offset)
 
@@ -148,7 +150,7 @@ class RecordedTopic:
         part.start = max(part.start, start)
 
     def read_back(self, partition: int, start: int, end: int, records: Iterable[KnownRecord]) -> None:
-        """Everything from the log's start to its end, when the run is over."""
+        """Record the whole log, as it was read after the run."""
         part = self.part(partition)
         part.views.append(View("log start", "the last reader", [Observation(part.start), Observation(start)]))
         part.views.append(View("end offset", "the last reader", [Observation(part.end), Observation(end)]))
@@ -261,7 +263,7 @@ class RecordedGroup:
         return RecordedReader(self._topic, part, ReaderRun([], f"{member} of {self.name}", after=after), progress)
 
     def ask(self, member: str, partition: int) -> None:
-        """Call it before a member, or anybody, asks for the committed offset."""
+        """Record that a client is about to request the committed offset."""
         self._note(member, partition, self._of(partition).reads.committed)
 
     def fetched(self, member: str, partition: int, offset: int) -> None:

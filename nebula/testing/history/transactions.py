@@ -21,7 +21,7 @@ class RecordedTransactions:
         self._offsets: dict[bytes, Counter[int]] = {}
 
     def begins(self, name: bytes, partitions: Iterable[int]) -> None:
-        """Call it before the first record is sent, with the partition of each record."""
+        """Register a transaction and the partition of each of its records, before the first one is sent."""
         self._offsets[name] = Counter(partitions)
         self.outcomes[name] = False
 

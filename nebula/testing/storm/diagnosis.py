@@ -29,7 +29,7 @@ from nebula.testing.storm.world import OPERATION_TIMEOUT_S, READY_S, StormContex
 PROBE = "probe"
 """The name of the probe's topic, group and transactional ID."""
 VALUE = bytes(range(256)) * 20
-"""It needs large packets, and fills more than a sector."""
+"""A record value that needs large packets, and fills more than a sector."""
 ROUND_S = 10.0
 """The timeout of each call of the probe."""
 LIMIT_S = 45.0
@@ -55,7 +55,7 @@ def create_probe_topic(world: StormContext) -> None:
 
 
 class ClientProbe(Thread):
-    """Does again and again what applications do, each time with new clients."""
+    """Repeats the usual operations of an application, each time with new clients."""
 
     def __init__(self, world: StormContext) -> None:
         super().__init__(name=PROBE, daemon=True)

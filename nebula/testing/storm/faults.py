@@ -48,7 +48,7 @@ class Fault(NamedTuple):
     mounts: bool = False
     """Whether the fault needs the storm's own disks."""
     reported: bool = False
-    """Nodes report it as an error of their disk."""
+    """Whether nodes report the fault as an error of their disk."""
     symptoms: Symptoms | None = None
     """Set for a partial failure, which is played only on request,
     and lasts until the checks of `diagnosis.py` have ended."""
@@ -195,7 +195,7 @@ FAULTS: dict[str, Fault] = {
 
 
 def expanded(names: Sequence[str]) -> list[str]:
-    """The same kinds of faults, with all partial failures in the place of `PARTIAL`."""
+    """Return the names of faults, with all partial failures in the place of `PARTIAL`."""
     partials = [name for name, each in FAULTS.items() if each.symptoms is not None]
     return list(dict.fromkeys(each for name in names for each in (partials if name == PARTIAL else [name])))
 

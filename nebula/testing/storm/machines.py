@@ -54,7 +54,8 @@ class Machines(ProcessCluster):
         disk_calls: bool = False,
         late_requests: bool = False,
     ) -> None:
-        """Make it before the storm has threads. With `images` each node has a disk that can lose its power.
+        """Create the machines, before the storm starts any thread. With `images` each node has a disk that can lose its
+        power.
 
         `before` is a directory with an earlier version of this package. The nodes begin with that one. `tier_server` is
         the program of an S3 server, which becomes the cluster's tier. It runs where the clients are. `disk_calls` and

@@ -81,7 +81,7 @@ class OperatedCluster(Protocol):
         """Send a Kafka request for which the client has no method."""
 
     def until(self, what: str, reached: Callable[[], object], seconds: float) -> Awaitable[None]:
-        """Wait until it is `reached`. :raises NebulaError: it is not, within `seconds`."""
+        """Wait until `reached` returns true. :raises NebulaError: that takes longer than `seconds`."""
 
 
 ClusterOperation = Callable[[OperatedCluster, Random], Coroutine[Any, Any, None]]
@@ -123,7 +123,7 @@ async def _make(
 
 
 def _sized(cluster: OperatedCluster, configs: Mapping[str, str]) -> dict[str, str]:
-    """The same configs for logs of this cluster's size."""
+    """Scale the sizes in these configs to this cluster's logs."""
     return {
         name: str(int(value) // cluster.size_divisor) if name in SIZES else value for name, value in configs.items()
     }

@@ -218,5 +218,5 @@ PRODUCERS = {
     "aiokafka": Kind(Aiokafka, True, "aiokafka"),
     "nebula": Kind(NebulaProducer, True, "nebula"),
 }
-"""By name. kafka-python's is not, because its idempotent producer sends nothing more after a
+"""The kinds of producer by name. kafka-python's is not idempotent, because it would then send nothing more after a
 record for a deleted topic (docs/clients.md)."""

@@ -66,8 +66,8 @@ class Reading(Thread):
                     self.failed[f"{kind}{' in a group' * self._grouped}: {type(error).__name__}: {error}"] += 1
 
     def end(self, seconds: float = END_S) -> str:
-        """Wait until it has ended, after `stop`. If it does not, say where it hangs.
-        The judge then has only what it got until now."""
+        """Wait for the reader's thread after `stop`. If it hangs, return where; only its records so far are then
+        checked."""
         self.join(seconds)
         if not self.is_alive():
             return ""

@@ -23,7 +23,7 @@ from nebula.testing import fork_server
 
 _LAYOUT = struct.Struct("qqqqd?q?")
 _LATE_COUNT = struct.Struct("q")
-"""It follows the orders, and the node writes it."""
+"""A counter that the node writes, after the orders."""
 _SIZE = _LAYOUT.size + _LATE_COUNT.size
 
 

@@ -94,7 +94,11 @@ class OperatedTopics:
     """All topics of a storm. Every thread may use it."""
 
     def __init__(self, again: bool = True, now: Callable[[], float] = time.monotonic) -> None:
-        """`again`: may a new topic have the name of a deleted one? `now`: the cluster's clock, in seconds."""
+        """Begin without topics.
+
+        :param again: whether a new topic may reuse the name of a deleted one.
+        :param now: the cluster's clock, in seconds.
+        """
         self.again = again
         self.tier_configs: dict[str, str] = {}
         """Configs that new topics get in addition, unless they are compacted."""

@@ -1,4 +1,4 @@
-"""What `NodeSecurity` looks after each second."""
+"""The periodic work of `NodeSecurity`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node looks at before the secret is replaced."""
+"""The checks before the cluster secret is rotated."""
 
 from __future__ import annotations
 

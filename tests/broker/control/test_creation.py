@@ -1,4 +1,4 @@
-"""What the controller refuses becomes an exception that says why."""
+"""The controller's refusals become exceptions that give the reason."""
 
 from __future__ import annotations
 

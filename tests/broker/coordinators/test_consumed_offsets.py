@@ -1,4 +1,4 @@
-"""What the coordinators' answers amount to."""
+"""Combining the consumed offsets that the coordinators report."""
 
 from __future__ import annotations
 

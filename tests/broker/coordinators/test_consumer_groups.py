@@ -1,4 +1,4 @@
-"""What members of a group hear that have just lost their coordinator."""
+"""The responses to members of a group that has just lost its coordinator."""
 
 from __future__ import annotations
 

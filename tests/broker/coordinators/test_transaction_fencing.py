@@ -1,4 +1,4 @@
-"""What a transaction coordinator confirms, and which markers a partition's leader writes."""
+"""The confirmations of a transaction coordinator, and the markers that a partition's leader writes."""
 
 from unittest.mock import Mock
 

@@ -1,4 +1,4 @@
-"""What the tests of share groups have in common: one node, and what clients ask of it."""
+"""The base of the tests of share groups: one node, and its clients' requests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a node remembers of rights."""
+"""The authorizer's cache."""
 
 from __future__ import annotations
 

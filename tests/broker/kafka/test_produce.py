@@ -1,4 +1,4 @@
-"""What is refused of a publish, and what is written into its answer, at a leader without sockets."""
+"""Refusals and response fields of produce requests, at a leader without sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a topic takes while it is restored from a backup, and how users come back."""
+"""The batches that a topic accepts during a restore, and the restore of users."""
 
 from __future__ import annotations
 

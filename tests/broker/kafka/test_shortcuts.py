@@ -1,4 +1,4 @@
-"""What the produce shortcut and the fast path may handle without the checks of the general path."""
+"""The requests that the produce shortcut and the fast path may handle without the checks of the general path."""
 
 from unittest.mock import Mock
 

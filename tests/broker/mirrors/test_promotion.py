@@ -1,5 +1,5 @@
-"""What a promotion compares, and what the mirror remembers for it.
-Both clusters are simulated, with the real intervals."""
+"""The comparisons of a promotion, and the state that the mirror keeps for them. Both clusters are simulated, with the
+real intervals."""
 
 from __future__ import annotations
 

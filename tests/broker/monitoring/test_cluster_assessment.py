@@ -1,4 +1,4 @@
-"""From the nodes' reports to the verdict, and to the nodes that are safe to stop."""
+"""Deriving the cluster's verdict, and the nodes that are safe to stop, from the nodes' reports."""
 
 from types import SimpleNamespace
 

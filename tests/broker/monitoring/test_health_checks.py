@@ -1,4 +1,5 @@
-"""What a node judges to be trouble, and what it does not. `tests.cli.test_alerts` has each kind at real nodes."""
+"""The conditions that a node reports as health problems, and those that it does not. `tests.cli.test_alerts` has each
+kind at real nodes."""
 
 from __future__ import annotations
 

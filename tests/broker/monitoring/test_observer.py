@@ -1,4 +1,4 @@
-"""What the observer makes of what it is told."""
+"""The observer's handling of notifications."""
 
 from __future__ import annotations
 

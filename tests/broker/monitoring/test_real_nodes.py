@@ -1,4 +1,4 @@
-"""What an operator sees of real nodes: health, readiness, metrics, events, and what their supervisor is told."""
+"""Monitoring of real nodes: health, readiness, metrics, events, and notifications to their supervisor."""
 
 from __future__ import annotations
 

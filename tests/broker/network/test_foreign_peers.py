@@ -1,4 +1,4 @@
-"""What a node does about the peers that it rejects."""
+"""A node's handling of the peers that it rejects."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""What is done once, and for whom many wait."""
+"""Work that runs once while many callers wait for it."""
 
 from __future__ import annotations
 

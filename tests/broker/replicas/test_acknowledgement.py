@@ -1,4 +1,4 @@
-"""What a replica acknowledges, serves and deletes, and what must be durable or committed before that."""
+"""The data that must be durable or committed before a replica acknowledges, serves or deletes records."""
 
 import errno
 from functools import partial

@@ -1,4 +1,4 @@
-"""What metrics say of replicas."""
+"""The metrics of replicas."""
 
 from __future__ import annotations
 

@@ -589,7 +589,8 @@ class Moving(TierCase):
         self.check_reassignment(empty_offsets=0)
 
     def test_changes_that_took_offsets(self):
-        """The same would happen to the logs of earlier releases."""
+        """If this failed, tiered storage would mishandle the empty offsets that reassignments of earlier releases
+        left."""
         with mock.patch("nebula.cluster.state.MOVES_WITHOUT_OFFSETS", NEWEST + 1):
             self.check_reassignment(empty_offsets=3)
 

@@ -1,1 +1,1 @@
-"""What the nodes of a secured cluster prove to each other."""
+"""Tests of certificates, and of authentication between the nodes of a secured cluster."""

@@ -1,4 +1,4 @@
-"""What a node does when authorities are removed or replaced, and when its own certificates expire."""
+"""Removed and replaced certificate authorities, and the expiry of a node's own certificates."""
 
 import os
 import ssl

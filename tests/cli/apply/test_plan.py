@@ -1,4 +1,4 @@
-"""What `nebula apply` changes, removes and marks, and in which order."""
+"""The plan of `nebula apply`: its changes, removals and marks, and their order."""
 
 from twisted.trial.unittest import SynchronousTestCase
 

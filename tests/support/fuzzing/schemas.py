@@ -1,4 +1,4 @@
-"""What strangers send to the schema registry, as records by HTTP, and as values that name a schema."""
+"""Untrusted input for the schema registry, as records over HTTP, and as values that name a schema."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold between the replicas of one Raft group after every event of a simulation."""
+"""The invariants between the replicas of one Raft group, which are checked after every event of a simulation."""
 
 from __future__ import annotations
 

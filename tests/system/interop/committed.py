@@ -1,4 +1,4 @@
-"""What readers of committed records get of a topic, as librdkafka shows it."""
+"""Reads a topic's committed records with librdkafka."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What administrators call, through each Python client's admin and by hand, on three nodes and a fourth."""
+"""The admin APIs, through each Python client and as raw requests, on three nodes and a fourth."""
 
 from __future__ import annotations
 

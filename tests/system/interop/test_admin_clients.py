@@ -1,5 +1,4 @@
-"""The same stories of administrators, with every client that has an admin:
-one class for each client, which says how it does a thing."""
+"""Administration scenarios with every client that has an admin API. A class for each client adapts its calls."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What is left of each Python admin client's calls: groups and offsets from outside, producers;
-and what is not built says so."""
+"""The remaining calls of each Python admin client: groups, offsets, producers, and unsupported APIs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients see of a log that loses its beginning: three real nodes, and clients as people use them."""
+"""Ordinary clients on three real nodes, while the beginning of a log is deleted."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The same requests to Nebula and to Apache Kafka: the decoded answers are the same,
-but for what is listed with a reason."""
+"""Nebula and Apache Kafka give equal responses to equal requests, except for the listed differences."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What a member does between rebalances, with librdkafka and kafka-python:
-pause, seek, commit, look up times, count its lag."""
+"""A member between rebalances, with librdkafka and kafka-python: pause, seek, commit, time lookups and lag."""
 
 from __future__ import annotations
 

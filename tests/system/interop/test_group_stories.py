@@ -1,5 +1,4 @@
-"""The same stories of consumer groups, told to Nebula and to Apache Kafka:
-the answers are the same, but for what is listed."""
+"""Consumer group scenarios give equal responses on Nebula and Apache Kafka, except for the listed differences."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What Kafka's tools and admin clients show of a cluster: topics, disks, features, endpoints, versions, producers."""
+"""The output of Kafka's tools and admin clients: topics, disks, features, endpoints, versions and producers."""
 
 from __future__ import annotations
 

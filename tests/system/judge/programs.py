@@ -1,4 +1,4 @@
-"""What a program is, and how a seed becomes one.
+"""The programs of the differential tests, and their generation from a seed.
 
 A program is written as Python calls, one step a line. Its steps come from a few themes, so that they meet:
 each theme knows what its users do, not where faults are. Any step may come several times in a row.

@@ -1,4 +1,4 @@
-"""What the manual says to type, typed: the blocks of its pages, and a terminal that plays them.
+"""Extracts the code blocks of the manual's pages, and runs them in a terminal.
 
 A block's language says what is done with it:
 

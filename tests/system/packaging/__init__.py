@@ -1,1 +1,1 @@
-"""What others get: the packages of a release, images for containers, and the examples for them."""
+"""Tests of a release's packages, its container images, and their examples."""

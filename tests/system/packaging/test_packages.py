@@ -1,4 +1,4 @@
-"""What pip makes of the source, and whether it is all there."""
+"""The packages that pip builds from the source are complete."""
 
 from __future__ import annotations
 

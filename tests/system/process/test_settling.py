@@ -1,4 +1,4 @@
-"""What clients hear in the moments when a leader dies or a topic appears: real nodes, one request, no second try."""
+"""The responses of real nodes to one request, without retries, just after a leader dies or a topic appears."""
 
 from __future__ import annotations
 

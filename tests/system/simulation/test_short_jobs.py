@@ -1,4 +1,4 @@
-"""The same workers and faults with and without acknowledgements that a later response confirms."""
+"""Workers under faults, with and without acknowledgements that a later response confirms."""
 
 from twisted.trial.unittest import SynchronousTestCase
 

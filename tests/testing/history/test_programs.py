@@ -1,4 +1,4 @@
-"""What became of transactions and of the tasks of a queue, and what the judge says of it."""
+"""The recorded outcomes of transactions and of a queue's tasks, and their checks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people ask for, and what a seed makes of it."""
+"""The options of a storm, and the plan that a seed derives from them."""
 
 from __future__ import annotations
 

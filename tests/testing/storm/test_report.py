@@ -1,4 +1,4 @@
-"""What people read after a storm."""
+"""The report of a storm."""
 
 from __future__ import annotations
 

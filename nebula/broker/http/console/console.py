@@ -245,7 +245,7 @@ class Console(NodeService):
         }
 
     def _me(self, reader: Caller) -> ReaderResponse:
-        """The same, and how the reader's programs connect."""
+        """Describe the console's user, and how that user's programs connect."""
         settings, nodes = self._settings, self._snapshot.nodes.values()
         own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
         topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))

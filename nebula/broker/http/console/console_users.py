@@ -78,8 +78,8 @@ class ConsoleUsers:
         self._authorizer = authorizer
         self._authenticator = authenticator
         self._known: dict[bytes, tuple[AuthenticatedUser, object]] = {}
-        """By the digest of an `Authorization` header: its user,
-        and the key that verified it (`Authenticator.key_of`)."""
+        """The user and the key that verified it (`Authenticator.key_of`), by the digest of an `Authorization`
+        header."""
 
     def prove(self, authorization: str, host: str) -> Deferred[None] | None:
         """Verify a password that is not cached yet, on the thread that verifies those of clients,

@@ -30,7 +30,7 @@ class NodeRemoval:
     _snapshot: ClusterSnapshot
     _internal_calls: InternalCalls
     _hand_over: Callable[[NodeName], Awaitable[object]]
-    """Has a node give away what it leads."""
+    """Makes a node transfer its leaderships."""
     _check: Callable[[Caller, Operation, Resource, str], None]
 
     def _node(self, body: ActionBody, reader: Caller) -> NodeName:

@@ -77,7 +77,7 @@ class UncommittedRecords:
             self._aborted.setdefault(producer_id, []).append((first, end))
 
     def state(self, header: Header) -> Uncommitted | None:
-        """None if its records count."""
+        """Return the state of a batch's transaction, or None if consumers get its records."""
         if not header.is_transactional:
             return None
         offset, spans = header.base_offset, self._aborted.get(header.producer_id, [])

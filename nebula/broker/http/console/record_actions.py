@@ -81,11 +81,11 @@ class ResendPlan:
     group: str | None
     """The only group whose letters are sent."""
     queue: str | None = None
-    """That group, if it gets the records through its retry topic."""
+    """The share group that gets the records through its retry topic, if any."""
     letters: list[PendingLetter] = field(default_factory=list)
     progress: dict[int, ResendProgress] = field(default_factory=dict)
     ends: dict[int, Offset] = field(default_factory=dict)
-    """By partition, the offset after the last record that was examined."""
+    """The offset after the last examined record of each partition."""
     has_more: bool = False
     """Whether a limit was reached before the end of the topic."""
 

@@ -26,7 +26,7 @@ from nebula.cluster.topics import Topic
 from nebula.model import NebulaError, NodeName
 
 Reports = Mapping[tuple[NodeName | None, str, int], PartitionTierStatus]
-"""By the reporting node, the topic and the partition."""
+"""The tier status of each partition, by reporting node, topic and partition."""
 
 
 class TierHandlers:

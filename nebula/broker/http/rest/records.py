@@ -104,13 +104,13 @@ class HttpReading:
     offsets: dict[int, Offset]
     """The next offset in each partition that is read."""
     ends: dict[int, Offset] | None
-    """None for a stream."""
+    """The offset at which to stop in each partition; None for a stream."""
     left: float
     """Records."""
     whole: bool
     """Partitions that are added are read too."""
     schemas: SchemaRegistry | None
-    """None: nothing is decoded."""
+    """The registry for decoding; None if nothing is decoded."""
     tag: str = ""
     """The suffix of event ids."""
     as_declared: bool = False
@@ -131,7 +131,7 @@ class HttpReading:
             self.offsets[index] = max(self.offsets[index], header.end_offset)
 
     def lines(self, index: int, row: dict[str, Any]) -> Iterator[bytes]:
-        """The same as lines of JSON or as events, in pieces."""
+        """Yield a partition's fetched records as JSON lines or as events, in chunks."""
         lines, size = list[str](), 0
         for record in self.records(index, row):
             line = self._line(index, record)

@@ -32,7 +32,7 @@ class TableResponse:
 
     def __init__(self) -> None:
         self._kept: list[Any] | None = []
-        """None once they were too many."""
+        """The records that are kept in memory; None once there were too many."""
         self._samples: list[Any] = []
         """Records outside an empty range."""
         self._writer: Any = None

@@ -595,7 +595,7 @@ class InternalTopics:
         self._reactor = reactor
         self._coming: set[str] = set()
         self._refused: dict[str, tuple[float, str]] = {}
-        """By topic: the time of the next attempt, and why the last one failed."""
+        """The time of the next attempt to create each topic, and why the last one failed."""
 
     def create(
         self, topics: Sequence[InternalTopic], partitions: Mapping[str, int], caller: Caller, patience_s: float

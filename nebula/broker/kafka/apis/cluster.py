@@ -54,7 +54,7 @@ KAFKA_FEATURES = {
     "kraft.version": (1, FIRST),
     "eligible.leader.replicas.version": (1, FIRST),
 }
-"""By feature name: its only level, and the cluster level at which all nodes support it."""
+"""The only level of each feature, and the cluster level at which all nodes support it."""
 SUPPORTED = {LEVEL: (FIRST, NEWEST)} | {name: (level, level) for name, (level, _since) in KAFKA_FEATURES.items()}
 """Name -> lowest and highest level."""
 FORMER_LEVELS = {("metadata.version", 30), ("share.version", 1)}

@@ -127,7 +127,7 @@ class StaticConfig(NamedTuple):
     definition: Definition
     value: str
     given: bool
-    """Whether it was set by a flag, a variable or the file, even to its default."""
+    """Whether the config was set by a flag, a variable or the file, even to its default."""
 
 
 ORDER = "nebula.do/"

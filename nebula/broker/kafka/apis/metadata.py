@@ -463,7 +463,7 @@ class CachedTopicRow:
 
     def __init__(self) -> None:
         self.data = b""
-        """Empty until it is done."""
+        """The encoded bytes; empty until the encoding is complete."""
         self._at = 0
         self._parts: list[Buffer] = []
 

@@ -242,7 +242,7 @@ class Authenticator(ClusterListener):
         self._authorizer.audit.login(AuthenticationClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
     def succeeded(self, address: str, mechanism: str, user: str) -> None:
-        """Write it down."""
+        """Write a successful authentication to the audit log."""
         self._authorizer.audit.login(AuthenticationClaim(f"User:{user}", address), mechanism)
 
     def credential_for(self, address: str, user: str, mechanism: str) -> SetCredential:
@@ -436,7 +436,7 @@ class AuthenticationStage(Enum):
     CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
     """The APIs that are allowed once a SASL mechanism is chosen."""
     BARE = frozenset[int]()
-    """The same for old clients: frames are tokens without a header (SaslHandshake version 0)."""
+    """The exchange after SaslHandshake version 0, whose frames are tokens without a header."""
     SERVED = frozenset({HANDSHAKE})
     FAILED = frozenset({-1})
 
@@ -456,7 +456,7 @@ class AuthenticationSession:
     """
 
     def __init__(self, connection: KafkaConnection, authenticator: Authenticator, needed: bool = True) -> None:
-        """`needed`: whether the client must authenticate before it is served."""
+        """:param needed: whether the client must authenticate before it is served."""
         self._connection = connection
         self._authenticator = authenticator
         self._stage = AuthenticationStage.NEW

@@ -61,17 +61,17 @@ class AclFilter(NamedTuple):
     kind: str = "any"
     """As in `Acl`."""
     name: str | None = None
-    """None is any."""
+    """The resource's name; None matches any."""
     pattern: str = "any"
     """"literal", "prefix", or "match": all rules that are about the resource `name`."""
     allow: bool | None = None
     """True selects ACLs that allow, False those that deny, and None both."""
     host: str | None = None
-    """None is any."""
+    """The client's host; None matches any."""
 
 
 Wanted = AclFilter
-"""Another name, which released programs import."""
+"""The former name of `AclFilter`, which released programs import."""
 
 
 class AclCalls:

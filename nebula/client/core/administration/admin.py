@@ -91,14 +91,14 @@ class Config(NamedTuple):
     name: str
     """The config name."""
     value: str | None
-    """None if it is secret."""
+    """The value; None if it is secret."""
     default: bool
-    """True if it was not set on this topic, group or node."""
+    """Whether the value is inherited, and not set on this topic, group or node."""
     read_only: bool
     """Clients cannot set it."""
     source: int
-    """Where it comes from, by Kafka's number: 1 the topic, 2 the node, 3 the cluster, 4 the node's file,
-    5 the default, 8 the group."""
+    """The value's source, by Kafka's number: 1 the topic, 2 the node, 3 the cluster, 4 the node's file, 5 the default,
+    8 the group."""
 
 
 class TopicCalls:

@@ -47,7 +47,7 @@ class OpenTransaction(NamedTuple):
     producer_epoch: int
     """How often the transactional id was taken over, or a transaction aborted."""
     since_ms: int
-    """When it began; of one that hangs, the time of its last record. Milliseconds since 1970."""
+    """The transaction's start, in milliseconds since 1970. For a hanging one, the time of its last record."""
     timeout_ms: int
     """The transaction timeout, after which the cluster aborts it; -1 for a hanging transaction."""
     partitions: dict[TopicPartition, int]

@@ -83,7 +83,7 @@ PERMANENT = frozenset(
 
 
 class Cluster:
-    """Everything that reaches a node goes through here."""
+    """The client's connections and metadata. Every request to a node goes through it."""
 
     def __init__(
         self, loop: Loop, network: Network, environment: Environment, seeds: Sequence[Address], settings: Settings

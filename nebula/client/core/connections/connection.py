@@ -108,7 +108,7 @@ class Connection:
         With the `sasl_versions` of an earlier connection, authentication begins without waiting for ApiVersions."""
         self.address = address
         self.closed: ClientError | None = None
-        """Why it ended."""
+        """The error that ended the connection; None while it is open."""
         self.ready: Promise[None] = loop.promise()
         self.heard_at = loop.now
         self.muted_until = 0.0
@@ -303,7 +303,7 @@ class Connection:
         return version
 
     def close(self, error: ClientError | None = None) -> None:
-        """Close it; requests that wait fail with `error`."""
+        """Close the connection, and fail the pending requests with `error`."""
         if self.closed is None:
             self.link.close()
             self.lost(error or ConnectionLost(f"the connection to {self.address} was closed"))

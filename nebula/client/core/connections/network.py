@@ -98,7 +98,7 @@ class Link(Protocol):
         """Send the chunks in order. The caller does not change them afterwards."""
 
     def close(self) -> None:
-        """Close it at once. `lost` is not called."""
+        """Close the connection at once. `lost` is not called."""
 
 
 class Network(Protocol):

@@ -641,7 +641,7 @@ class NearbyReplicas:
     A leader names such a replica in a response without records."""
 
     def __init__(self, loop: Loop, rack: str, lasts_s: float) -> None:
-        """`lasts_s`: seconds after which the leader is asked again."""
+        """:param lasts_s: seconds after which the leader is asked again."""
         self._loop = loop
         self._rack = rack
         self._lasts_s = lasts_s

@@ -21,7 +21,7 @@ class LetterRoute(NamedTuple):
     """Where a program's dead letters go."""
 
     topic: str | None
-    """None: each record's own topic, plus "-dead"."""
+    """The dead letter topic; None for each record's own topic plus "-dead"."""
 
     def notice(self, record: Message, error: Exception, pause: float | None) -> str:
         """The log line for a failed attempt."""

@@ -16,31 +16,31 @@ class JobState(Enum):
     """Where a job is in its worker. `nebula.client.core.jobs` has a diagram."""
 
     WAITING = auto()
-    """It waits for a handler, or for an earlier job of its key."""
+    """The job waits for a handler, or for an earlier job of its key."""
     TAKEN = auto()
     """A handler or Celery has it, and has not started it."""
     RUNNING = auto()
     RESCHEDULING = auto()
-    """Its attempt has failed, and the source is arranging the next one. A stop waits for that."""
+    """The attempt has failed, and the source is arranging the next one. A stop waits for that."""
     PAUSED = auto()
-    """It waits in the worker for its next attempt, and blocks its key."""
+    """The job waits in the worker for its next attempt, and blocks its key."""
     RESUMED = auto()
-    """Its pause is over, and it waits for a handler."""
+    """The pause is over, and the job waits for a handler."""
     SETTLED = auto()
-    """It has left the worker with a `JobOutcome`."""
+    """The job has left the worker with a `JobOutcome`."""
 
 
 class JobOutcome(Enum):
     """How a job leaves its worker. A consumer group commits a finished job, and does nothing for the others."""
 
     FINISHED = auto()
-    """Its handler has returned, or its dead letter or its retry is stored."""
+    """The handler has returned, or the job's dead letter or retry is stored."""
     RELEASED = auto()
-    """It has failed. The queue counts the delivery, and delivers it again."""
+    """The job has failed. The queue counts the delivery, and delivers it again."""
     RETURNED = auto()
-    """It has not failed, so the delivery does not count."""
+    """The job has not failed, so the delivery does not count."""
     INTERRUPTED = auto()
-    """It is returned after it has started, so its next delivery is marked as a repetition."""
+    """The job is returned after it has started, so its next delivery is marked as a repetition."""
     REJECTED = auto()
     """The queue is to give it up."""
 
@@ -108,7 +108,7 @@ class FetchedJob(Generic[PartitionT]):
         self.message = record
         """The record for the handler. For a record of a retry topic, that is the original one."""
         self.partition = partition
-        """What the source knows of the record's partition."""
+        """The source's state for the record's partition."""
         self.key = key
         """The ordering key; None if the job is independent of all others."""
         self.number = 0

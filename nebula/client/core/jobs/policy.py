@@ -102,7 +102,7 @@ class FailedAttempt(NamedTuple):
 
 
 class NoRetry(Enum):
-    """What follows a failed attempt instead of another one."""
+    """The decision for a failed job that gets no further attempt."""
 
     DEAD_LETTER = auto()
     RAISE = auto()
@@ -181,18 +181,19 @@ class WaitingPlace(Enum):
     """Where a job waits for its next attempt."""
 
     WORKER = auto()
-    """In the worker's memory. After a stop or a crash, the next worker starts it at once."""
+    """The job waits in the worker's memory. After a stop or a crash, the next worker starts it at once."""
     COMMIT = auto()
-    """In the worker too, but its group's commit tells the next worker its history and its due time."""
+    """The job waits in the worker, and its group's commit tells the next worker its history and its due time."""
     PARTITION = auto()
-    """In its queue's partition, released with a delay. That is the cheapest place in the broker, but it uses one of the
-    group's deliveries and a place in the partition's window, and does not record when the job first failed."""
+    """The job is released with a delay, and waits in its queue's partition. That is the cheapest place in the broker,
+    but it uses one of the group's deliveries and a place in the partition's window, and does not record when the job
+    first failed."""
     RETRY_TOPIC = auto()
-    """In its queue's retry topic, as a schedule."""
+    """The job waits in its queue's retry topic, as a schedule."""
 
 
 class QueueLimits(NamedTuple):
-    """What a queue can do for one of its failed jobs at present."""
+    """The limits that decide where a queue can let a failed job wait at present."""
 
     has_delivery: bool
     """Whether the broker would deliver the job again if it were released."""

@@ -73,7 +73,7 @@ class ReturningLetter(NamedTuple):
 
     letter: Message
     topic: str | None = None
-    """None: it is no dead letter, or its job is gone."""
+    """The topic to send the record to; None if it is no dead letter, or its job is gone."""
     row: tuple[Any, ...] = ()
 
 
@@ -123,7 +123,7 @@ class Resend:
         self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
         self._group = group
         self._queue: str | None = None
-        """That group, if it gets the records through its retry topic."""
+        """The share group that gets the records through its retry topic, if any."""
         self._progress = defaultdict[TopicPartition, ResendProgress](lambda: ResendProgress(group=group))
         self._coordinator = NonMemberCoordinator(core.cluster, resend_group(topic))
         self._writer = core

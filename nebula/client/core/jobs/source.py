@@ -89,9 +89,9 @@ class SourceOptions(NamedTuple):
     slots: JobSlots | None = None
     """The capacity that a queue shares with others, instead of `concurrency`."""
     ranks: Mapping[str, int] | None = None
-    """With a strict order of topics, each one's place in it."""
+    """The position of each topic in a strict order; None without such an order."""
     rules: RetryRules | None = None
-    """None if no job is settled with a `NextAttempt`, as with Celery, which has its own retries."""
+    """The retry rules; None if no job is settled with a `NextAttempt`, as with Celery, which has its own retries."""
     clock_ahead_ms: Callable[[], int] = lambda: 0
     """Returns how far a test has advanced the broker's clock."""
     prefetch: int = 0

@@ -36,7 +36,7 @@ class Coordinator:
     """The coordinator type: its key type in FindCoordinator, its name in messages, and the ACL that it requires."""
 
     def __init__(self, cluster: Cluster, group: str, user: str = "", commits: bool = False) -> None:
-        """`commits`: the member reads offsets after it has joined, so both of its connections are opened together."""
+        """:param commits: open both connections together, because the member reads offsets after it has joined."""
         self._commits = commits
         self.cluster = cluster
         self.group = group

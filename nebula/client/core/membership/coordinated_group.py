@@ -246,7 +246,7 @@ class CoordinatedGroupConsumer(GroupConsumer):
         membership: CoordinatedMembership | None = None,
         **given: Any,
     ) -> None:
-        """`membership`: that of another kind of group."""
+        """:param membership: replaces the default one, for another kind of group."""
         if membership is None:
             coordinator = Coordinator(cluster, group, name, commits=True)
             membership = CoordinatedMembership(cluster, coordinator, topics, assignor, instance)

@@ -38,8 +38,8 @@ SEQUENCES = 1 << 31
 """Sequence numbers wrap here (KIP-98)."""
 FOREVER = float("inf")
 MAX_UNCONFIRMED_BYTES = 64 << 10
-"""With acks=0, so many bytes count as sent at once, because a socket takes them. More could still be in this process
-when `flush` returns, and `close` would discard them."""
+"""The bytes that count as sent at once with acks=0, because a socket's buffer takes them. More could still be in this
+process when `flush` returns, and `close` would discard them."""
 NO_NUMBERS = (-1, -1, -1)
 DUPLICATE_SEQUENCE, UNKNOWN_PRODUCER = 46, 59
 UNCLEAR = {errors.REQUEST_TIMED_OUT, 20}

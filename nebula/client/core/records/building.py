@@ -137,7 +137,7 @@ class Message(NamedTuple):
 
     @property
     def timestamp_ms(self) -> int:
-        """The same as `timestamp`, under the name that it has when a record is published."""
+        """An alias of `timestamp`, under the name that `publish` uses."""
         return self.timestamp
 
     @property

@@ -68,7 +68,7 @@ class SharePosition(ReadPosition):
         self._deliveries: dict[Offset, int] = {}
         """The delivery counts of the latest records, until they are decoded."""
         self._uncounted: dict[Offset, int] = {}
-        """Their earlier deliveries that do not count towards the limit."""
+        """The earlier deliveries of each record that do not count towards the limit."""
         self._earlier_end = 0
         """The end of the records that an earlier leader may have delivered."""
         self.redelivered = False

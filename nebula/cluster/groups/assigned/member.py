@@ -107,7 +107,7 @@ class AssignedMember(Generic[AnyUnit]):
         return self.assigned.get(tp, self.revoking.get(tp))
 
     def held(self) -> AbstractSet[AnyUnit]:
-        """Everything that the member is assigned or still has to revoke."""
+        """The partitions that the member is assigned or still has to revoke."""
         return self.assigned.keys() | self.revoking.keys()
 
 

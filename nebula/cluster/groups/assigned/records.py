@@ -53,7 +53,11 @@ class RecordFormats:
     """
 
     def __init__(self, values: str, detailed: Collection[int]) -> None:
-        """`values`: the schema of each kind's value, as responses; `detailed`: the kinds whose keys have a detail."""
+        """Compile the formats.
+
+        :param values: the schema of each kind's value, in the notation of responses.
+        :param detailed: the kinds whose keys have a detail.
+        """
         self._records = LogRecords("__consumer_offsets", _KEYS + values)
         self._detailed = frozenset(detailed)
 

@@ -149,7 +149,7 @@ class GroupMember:
             reply(synced)
 
     def refuse(self, code: int) -> None:
-        """Refuse whatever it waits for."""
+        """Fail the member's pending JoinGroup or SyncGroup request."""
         if self.waiting:
             self.answer_join(GroupError(code, member_id=self.member_id))
             self.answer_sync(GroupError(code))

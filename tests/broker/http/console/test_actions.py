@@ -1,4 +1,4 @@
-"""What the console's actions change, and that their previews and refusals change nothing."""
+"""The effects of the console's actions. Their previews and refusals change nothing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who may do what, as the console tells and changes it."""
+"""Showing and changing ACLs in the console."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What Produce acknowledges and Fetch returns, in-process publishing, and schema validation."""
+"""Produce and Fetch, in-process publishing, and schema validation."""
 
 import json
 

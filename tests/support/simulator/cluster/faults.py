@@ -1,4 +1,4 @@
-"""What happens to machines while users work: one thing after the other, and several at once.
+"""The faults of machines under load, one at a time and several at once.
 
 Two rules keep it to what a cluster must survive. A disk loses what it had synced only while all replicas vote,
 and the one before it has everything again. And every fault ends.

@@ -32,11 +32,11 @@ class Habits(NamedTuple):
     request_timeout_ms: int
     """The timeout in each request, for the node."""
     socket_timeout_s: float
-    """Without a response for so long, the producer closes its connection, and sends all unanswered requests again.
+    """The time without a response after which the producer closes its connection, and resends all unanswered requests.
     It does so once: with a timeout below its wait, a producer would never finish."""
     record_bytes: int
     batches: int
-    """Of each request. Each is for another partition."""
+    """The number of batches in each request. Each is for another partition."""
     uses_tls: bool
 
 

@@ -1,4 +1,4 @@
-"""What the tables of cases share: bodies of requests."""
+"""The request bodies that the tables of cases share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What describes topics, disks, producers and resources; features; nodes that are to be forgotten."""
+"""Cases that describe topics, disks, producers, resources and features, and that unregister nodes."""
 
 from __future__ import annotations
 

@@ -62,7 +62,7 @@ class EncodedFile(NamedTuple):
     """A static file as it is served to browsers."""
 
     tag: bytes
-    """Another one for each content."""
+    """The ETag, which changes with the content."""
     plain: bytes
     small: bytes
 

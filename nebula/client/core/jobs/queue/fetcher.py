@@ -78,7 +78,7 @@ class JobFetcher(ShareFetcher):
     uses_next_jobs = False
     """Whether the worker wants NextJobs, whose acknowledgements a later response confirms."""
     _scheduler: JobScheduler | None = None
-    """None until `attach`. No request is made before that."""
+    """The scheduler; None until `attach`. No request is made before that."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)

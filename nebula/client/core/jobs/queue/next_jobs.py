@@ -53,7 +53,7 @@ class NextJobsSender:
         self._pending = PendingNextJobs(self._received, partial(loop.soon, self._failed))
         self._must_store = self._is_over = self.is_in_flight = False
         self.turn_until = -math.inf
-        """Until then a lone handler may send further requests, without the scheduler."""
+        """The time until which a lone handler may send further requests without the scheduler."""
         self.is_handler_reading = False
         """Whether that handler is reading the response, so that nothing has to be woken for its job."""
 

@@ -53,9 +53,8 @@ if TYPE_CHECKING:
     from nebula.wire import bodies
 
 DUE_STEPS_MS = (30.0, 1000), (3.0, 100), (0.0, 1)
-"""From these pauses on, due times are rounded up to these steps. The broker delivers the retries that are due together
-in one transaction, and with jitter each would otherwise need its own.
-"""
+"""Pairs of a minimum pause in seconds, and the step to which its due times are rounded up. The broker delivers the
+retries that are due together in one transaction, and with jitter each would otherwise need its own."""
 MAX_ERROR_LENGTH = 200
 """The characters of the last error that a retry has. Each attempt stores them again."""
 DISCOVERY_S = 30.0
@@ -230,7 +229,7 @@ class RetryTopic:
             raise
 
     def state_for(self, job: QueueJob, attempt: NextAttempt) -> RetryState:
-        """What a job's retry records about its origin, its history and its due time."""
+        """Return the origin, history and due time to store with a job's retry."""
         message, due_ms = job.message, self.now_ms(job) + math.ceil(attempt.pause * 1000)
         added_ms = -due_ms % next(step for shortest, step in DUE_STEPS_MS if attempt.pause >= shortest)
         elapsed_ms = math.ceil(attempt.elapsed * 1000) + added_ms

@@ -86,15 +86,15 @@ class JobSession(LeaderSession):
         self.assigned: list[JobPosition] = []
         """The member's partitions that the leader leads."""
         self.positions: list[JobPosition] = []
-        """Those of them that the next fetch is for."""
+        """The positions that the next fetch is for."""
         self.requested = 0
         """The jobs that the fetch in flight may bring."""
         self.had_jobs: bool | None = None
         """Whether the last fetch has brought jobs; None if that is not known."""
         self.has_backlog = False
-        """Whether it has brought as many as it asked for, after another fetch with jobs."""
+        """Whether the last fetch has brought as many jobs as it asked for, after another fetch with jobs."""
         self.has_last_try = False
-        """Whether it has brought a job that must run alone."""
+        """Whether the last fetch has brought a job that must run alone."""
         self.acknowledging = False
         """Whether the request in flight has acknowledgements."""
         self.fetched_at = self.renewed_at = self.asked_at = self.accepted_late_at = -math.inf

@@ -328,7 +328,8 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
             self._warn_unusable(task.error)
 
     def _warn_unusable(self, error: ClientError) -> None:
-        """With Kafka, the worker is the usual place for a short retry, so that is no reason for a warning."""
+        """Warn that the retry topic is unusable, except for short retries with Kafka, which usually wait in the
+        worker."""
         is_timed = self.options.rules is not None and self.options.rules.retry_for is not None
         if (self.delivery_limit or is_timed) and not self.is_stopping:
             self._retry_topic.warn_unusable(error)
