@@ -55,6 +55,8 @@ def _choose() -> tuple[Any, str]:
 EXTENSION, REASON = _choose()
 """The C extension, or None, and the reason."""
 LANGUAGE = "Python" if EXTENSION is None else "C"
+IS_DISABLED = builder.choice()[1] == "py"
+"""Whether the environment turns the extension off."""
 
 _FUNCTIONS: Any = EXTENSION
 if EXTENSION is None:

@@ -14,8 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import cluster, health, replica_moves, reports
 from nebula.cli.commands import groups, members, mirror, secret, tier, transactions
-from nebula.cli.doctor import command as doctor
-from nebula.cli.doctor import kafka
+from nebula.cli.doctor import cluster_checks, diagnosis, kafka
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
 from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
 from nebula.levels import NEWEST
@@ -184,7 +183,8 @@ class FakeClusterCase(CommandCase):
         self.patch(cluster, "plain", lambda brokers, **_settings: self._connect(brokers[0]))
         self.patch(reports, "socket", SimpleNamespace(create_connection=self._probe))
         for module in (
-            doctor,
+            cluster_checks,
+            diagnosis,
             kafka,
             groups,
             health,
@@ -196,7 +196,7 @@ class FakeClusterCase(CommandCase):
             transactions,
         ):
             self.patch(module, "time", self.time)
-        self.patch(doctor, "settled_report", partial(doctor.settled_report, sleep=self.time.sleep))
+        self.patch(diagnosis, "settled_report", partial(diagnosis.settled_report, sleep=self.time.sleep))
 
     def add_node(self, number, **fields):
         row = {"id": number, "node": f"n{number}", "state": "up", "replicas": 0, "leads": 0, "may_stop": True}

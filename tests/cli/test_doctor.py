@@ -12,9 +12,11 @@ from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import reports
-from nebula.cli.doctor import command as doctor
-from nebula.cli.doctor.command import _fast_path, _ready, _unreached, consistent, lasting, settled_report, summary
+from nebula.cli.doctor import diagnosis
+from nebula.cli.doctor.command import summary
+from nebula.cli.doctor.diagnosis import consistent, lasting, settled_report
 from nebula.cli.doctor.findings import Finding
+from nebula.cli.doctor.node_checks import _fast_path, _ready, _unreached
 from nebula.client import NebulaClient
 from nebula.errors import AuthenticationFailed, ServerError
 from nebula.errors.client import CertificateRefused, ConnectionRefused, NodeSilent
@@ -49,11 +51,11 @@ class SafeToStopTests(SynchronousTestCase):
             yield Finding("bad", "ready", "n3", "n1 does not respond")
             yield from (Finding("ok", "stopping", row["node"], "") for row in report["nodes"] if row["may_stop"])
 
-        self.patch(doctor, "time", SimpleNamespace(monotonic=clock.seconds, sleep=clock.advance))
-        self.patch(doctor, "settled_report", lambda fetch, _silent: fetch())
-        self.patch(doctor, "cluster_report", report)
-        self.patch(doctor, "_findings", findings)
-        found = doctor._check_nodes(Mock(nodes=list), report())
+        self.patch(diagnosis, "time", SimpleNamespace(monotonic=clock.seconds, sleep=clock.advance))
+        self.patch(diagnosis, "settled_report", lambda fetch, _silent: fetch())
+        self.patch(diagnosis, "cluster_report", report)
+        self.patch(diagnosis, "cluster_findings", findings)
+        found = diagnosis._check_nodes(Mock(nodes=list), report())
         return [each.node for each in found if (each.check, each.status) == ("stopping", "ok")]
 
     def test_an_old_report_calls_no_node_safe(self) -> None:
@@ -141,11 +143,10 @@ class SteadyTests(SynchronousTestCase):
     def test_troubles(self) -> None:
         """Broken: a trouble is said twice, is hidden while a node is away,
         or a thousand of one kind bury the others."""
-        first = Finding("warn", "cluster", None, "The clock is wrong.", "Set it.")
+        clock = Finding("warn", "clock", None, "The clock is wrong.", "Set it.")
+        first = clock._replace(check="cluster", includes=(clock,))
         groups = [Finding("warn", "group", None, f"g{number} stands still.", "Start it.") for number in range(9)]
-        lines = list(
-            summary([first, first._replace(check="clock"), *groups, Finding("bad", "runs", "n2", "does not run")])
-        )
+        lines = list(summary([first, clock, *groups, Finding("bad", "runs", "n2", "does not run")]))
         self.assertEqual(
             lines[1:],
             ["Do: set it.", *(f"group: g{n} stands still. Start it." for n in range(5)), "Details: nebula doctor -v"],
@@ -177,7 +178,7 @@ class SteadyTests(SynchronousTestCase):
         self.assertNotIn("advertise", " ".join(found))
         self.assertIn("--advertise", _unreached("n2", ConnectionRefused("nothing listens there")).text)
         for other in (AuthenticationFailed("locked out"), ServerError("a bug")):
-            self.assertNotIn("advertise", " ".join(_unreached("n2", other)))
+            self.assertNotIn("advertise", str(_unreached("n2", other)))
         self.assertIn("The cluster's state is changing", next(summary(lasting([well, ready], [well, refused]))))
         self.assertEqual(lasting([well, ready], [well]), [well])
 

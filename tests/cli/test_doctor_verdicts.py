@@ -1,6 +1,10 @@
 """The findings and the exit status of `nebula doctor` for each state of a cluster."""
 
-from nebula.cli.doctor.command import CLOCKS_S, OLD_BACKUP_S, REFUSED_S, SLOW_MS, SLOW_SYNC_MS
+from nebula.broker.monitoring.verdict import NodeAssessment, verdict
+from nebula.broker.services.problem_kinds import ProblemKind
+from nebula.broker.services.problems import health_problem, is_minor
+from nebula.cli.doctor.cluster_checks import OLD_BACKUP_S, REFUSED_SKEW_S, WARNED_SKEW_S
+from nebula.cli.doctor.node_checks import SLOW_MS, SLOW_SYNC_MS
 from nebula.errors.client import ConnectionRefused, ControllerUnavailable, NotAuthorised, ServerError, TimedOut
 from tests.cli.fake_cluster import NOW, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 from tests.cli.test_security_doctor import node as security
@@ -47,17 +51,41 @@ class ClusterTests(DoctorCase):
         self.summary["troubles"] = [{"status": "bad", "kind": "disk", "text": "It is full.", "todo": "Free space."}]
         self.assert_findings(10, {"cluster": "warn", "disk": "bad"})
 
+    def test_each_problem_is_printed_once(self):
+        """If this failed, the summary would repeat its verdict or omit a problem, with this release or with 0.6.0."""
+        nodes = [NodeAssessment(f"n{number}", "up") for number in (1, 2, 3)]
+        other = health_problem(ProblemKind.GROUP, "g", "Other.", "Wait.")
+        problems = [health_problem(kind, "n1", "Cause.", "Run `nebula members`.") for kind in ProblemKind]
+        fence = health_problem(ProblemKind.MIRROR, "t", "Cause.", "Wait.") | {"fence": True}
+        for problem in (*problems, fence):
+            current = verdict(nodes, [], [], problems=[other, problem])
+            for reported in current, {key: current[key] for key in ("status", "text", "todo")}:
+                self.summary |= {"verdict": reported, "troubles": [other, problem]}
+                out = self.expect(0 if is_minor(problem) else 10, f"doctor -b {self.address}").out
+                self.assertEqual((out.count("Cause."), out.count("Other.")), (1, 1), out)
+
+    def test_wording_decides_nothing(self):
+        """If this failed, rewording a node's sentence would change which lines are printed."""
+        self.verdict.update(text="Other.", problem_index=0, mentions_upgrade=True)
+        self.summary["troubles"] = [health_problem(ProblemKind.GROUP, "g", text, "") for text in ("Cause.", "Other.")]
+        self.levels.update(finalized=5, nodes={"n1": 5})
+        self.nodes[1].update(fast_path="off: as requested", fast_path_disabled=True)
+        self.nodes[2].update(fast_path="off: x=py", fast_path_disabled=False)
+        self.expect(0, "doctor", "group: Other.", "off: x=py", without=["Cause.", "upgrade:", "as requested"])
+        self.verdict["mentions_upgrade"] = False
+        self.expect(0, "doctor", "upgrade:")
+
     def test_clock_skew(self):
         """If this failed, a cluster that refuses this machine's records would be called healthy."""
         for sign, phrase in ((1, "ahead of"), (-1, "behind")):
             for skew, status, findings in (
-                (CLOCKS_S - 1, 0, {}),
-                (CLOCKS_S, 0, {"clock": "warn"}),
-                (REFUSED_S, 10, {"cluster": "warn", "clock": "warn"}),
+                (WARNED_SKEW_S - 1, 0, {}),
+                (WARNED_SKEW_S, 0, {"clock": "warn"}),
+                (REFUSED_SKEW_S, 10, {"cluster": "warn", "clock": "warn"}),
             ):
                 self.summary["at"] = NOW + sign * skew
                 self.assert_findings(status, findings)
-            self.expect(10, "doctor", phrase)
+            self.expect(10, "doctor", phrase, without=["clock:"])
         self.verdict["status"] = "bad"
         self.assert_findings(10, {"cluster": "bad", "clock": "warn"})
 

@@ -150,7 +150,12 @@ class ClusterAssessment:
         older = sorted(name for name, level in levels.items() if level < max(levels.values()))
         if not older or result["status"] != "ok":
             return result
-        return {**result, "text": f"{result['text']} {upgrade_in_progress(older)}", "todo": NEXT_UPGRADE_STEP}
+        return {
+            **result,
+            "text": f"{result['text']} {upgrade_in_progress(older)}",
+            "todo": NEXT_UPGRADE_STEP,
+            "mentions_upgrade": True,
+        }
 
 
 def _disk_usage(gauges: NodeGauges) -> float:

@@ -35,6 +35,7 @@ def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str 
         "kernel": native.LANGUAGE,
         "kernel_reason": native.REASON,
         "fast_path": fast_path,
+        "fast_path_disabled": not settings.fast_path or native.IS_DISABLED,
         "python": platform.python_version(),
         "started": round(time.time(), 3),
         "address": text_of((settings.host, settings.port)),

@@ -43,6 +43,7 @@ class NodeFacts(TypedDict):
     kernel: str
     kernel_reason: str
     fast_path: NotRequired[str]
+    fast_path_disabled: NotRequired[bool]
     python: str
     started: float
     address: str

@@ -91,7 +91,7 @@ def verdict(
     """
     older = [node.name for node in nodes if node.is_older]
     if older:
-        return _verdict("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP)
+        return {**_verdict("warn", upgrade_in_progress(older), NEXT_UPGRADE_STEP), "mentions_upgrade": True}
     missing = [node for node in nodes if node.state != "up"]
     missing_text = ", ".join(_describe_missing(node) for node in missing)
     missing_advice = missing_nodes_advice(missing)
@@ -101,7 +101,8 @@ def verdict(
     unfit = [each for each in problems if each["kind"] == ProblemKind.FITNESS]
     if unfit:
         under_min_isr = [each for each in (*at_min_isr, *without_redundancy) if each.spare < 0]
-        return _partial_failure(unfit, [*offline, *under_min_isr], missing_text, missing_advice)
+        result = _partial_failure(unfit, [*offline, *under_min_isr], missing_text, missing_advice)
+        return {**result, "problem_index": problems.index(unfit[0])}
     if offline:
         has = "have" if len(offline) > 1 else "has"
         text = f"{format_partitions(offline)} {has} no leader, and cannot accept writes."
@@ -123,7 +124,7 @@ def verdict(
         return _too_few_replicas(blocked, missing_text, missing_advice)
     problem = next((each for each in problems if not is_minor(each) and not each.get("fence")), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
-        return _verdict(problem["status"], problem["text"], problem["todo"])
+        return _verdict(problem["status"], problem["text"], problem["todo"], problems.index(problem))
     if missing and not at_min_isr and all(node.drained and node.empty for node in missing):
         text = (
             f"{join_names([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
@@ -141,7 +142,7 @@ def verdict(
         )
         return _verdict("warn", text, "Do not stop a node until they have caught up.")
     if fence := next((each for each in problems if each.get("fence")), None):  # last, so that it hides no other cause
-        return {**_verdict("warn", fence["text"], fence["todo"]), "only_fences": True}
+        return {**_verdict("warn", fence["text"], fence["todo"], problems.index(fence)), "only_fences": True}
     return _healthy(nodes, without_redundancy, problems)
 
 
@@ -159,7 +160,7 @@ def _healthy(
         )
     volatile = next((each for each in problems if each["kind"] == ProblemKind.FILE_SYSTEM), None)
     if volatile is not None:
-        return _verdict("ok", f"{volatile['text']} {tolerance}", volatile["todo"])
+        return _verdict("ok", f"{volatile['text']} {tolerance}", volatile["todo"], problems.index(volatile))
     return _verdict("ok", f"Everything works. {tolerance}", _replication_advice(nodes, without_redundancy))
 
 
@@ -249,8 +250,11 @@ def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:
     return MAKE_DISK_SPACE
 
 
-def _verdict(status: VerdictStatus, text: str, todo: str | None) -> Verdict:
-    return {"status": status, "text": text, "todo": todo, "command": "nebula doctor"}
+def _verdict(status: VerdictStatus, text: str, todo: str | None, problem_index: int | None = None) -> Verdict:
+    result = Verdict(status=status, text=text, todo=todo, command="nebula doctor", mentions_upgrade=False)
+    if problem_index is not None:
+        result["problem_index"] = problem_index
+    return result
 
 
 def _describe_missing(node: NodeAssessment) -> str:

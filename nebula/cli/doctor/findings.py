@@ -2,15 +2,30 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Literal, NamedTuple
+
+FindingStatus = Literal["ok", "warn", "bad", "unknown"]
+"""`warn` means that the cluster works, but needs attention."""
 
 
 class Finding(NamedTuple):
-    """One thing that was checked."""
+    """The result of one check."""
 
-    status: str
-    """ok, warn (it needs you, though all works), bad or unknown."""
+    status: FindingStatus
     check: str
+    """The name of the check, or the kind of health problem."""
     node: str | None
     text: str
     do: str | None = None
+    """The recommended action."""
+    includes: tuple[Finding, ...] = ()
+    """The findings that a verdict states too, so that the summary omits them."""
+
+    def with_texts(self, convert: Callable[[str], str]) -> Finding:
+        """Return a copy with all texts converted."""
+        includes = tuple(each.with_texts(convert) for each in self.includes)
+        return self._replace(text=convert(self.text), do=self.do and convert(self.do), includes=includes)
+
+    def as_json(self) -> dict[str, str | None]:
+        return {"status": self.status, "check": self.check, "node": self.node, "text": self.text, "do": self.do}

@@ -58,6 +58,7 @@ class ClusterHandlers:
             "kernel": news.facts.get("kernel"),
             "kernel_reason": news.facts.get("kernel_reason"),
             "fast_path": news.facts.get("fast_path") or None,
+            "fast_path_disabled": news.facts.get("fast_path_disabled"),
             "ready": now["ready"],
             "leads": snapshot.totals.leads[name],
             "replicas": len(news.replicas) - len(news.replicas.keys() & snapshot.internal()),

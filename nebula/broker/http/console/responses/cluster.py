@@ -16,6 +16,7 @@ class NodeNumbers(TypedDict):
     kernel: Annotated[str | None, "`C` if it has loaded the C extension, otherwise `Python`"]
     kernel_reason: Annotated[str | None, "why the C extension is or is not loaded"]
     fast_path: Annotated[str | None, "`on`, or why its fast path is off or limited"]
+    fast_path_disabled: Annotated[bool | None, "whether a setting or NEBULA_NATIVE turns its fast path off"]
     ready: Annotated[bool | None, "whether it has caught up with the cluster's metadata"]
     leads: Annotated[int | None, "partitions that it leads, excluding internal ones"]
     replicas: Annotated[int | None, "partitions that it has a replica of, excluding internal ones"]

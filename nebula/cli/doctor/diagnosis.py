@@ -1,0 +1,175 @@
+"""Repeats the checks of `nebula doctor` until their results are stable, and agree with the verdict."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from nebula.cli.cluster import (
+    BrokerList,
+    connect,
+    contact_error,
+    together,
+)
+from nebula.cli.doctor.cluster_checks import cluster_findings, upgrade_findings
+from nebula.cli.doctor.findings import Finding
+from nebula.cli.doctor.kafka import examine
+from nebula.cli.doctor.node_checks import controller_error
+from nebula.cli.output import slowly
+from nebula.cli.reports import cluster_report
+from nebula.cli.upgrade_state import has_first_release, upgrade_levels
+from nebula.errors.client import (
+    ClientError,
+    ControllerUnavailable,
+    TimedOut,
+)
+from nebula.errors.words import (
+    RESCUE_RECORDS,
+)
+
+if TYPE_CHECKING:
+    from nebula.cli.report_paths import ClusterReport
+    from nebula.client import NebulaClient
+
+CHECK_ROUNDS, ROUND_PAUSE_S = 3, 0.5
+"""The number of checks and the pause between them. A follower may lag briefly, so a problem counts only if it lasts to
+the final check.
+"""
+CHECK_ROUNDS_IF_UNREACHABLE = 8
+"""The nodes need about three seconds to notice that another one has gone, and to elect leaders in its place."""
+LASTS_S = 3.0
+"""A contradiction of the verdict that lasts this long is not transient."""
+CURRENT_S = 1.0
+"""A report that is older when all checks have ended is too old to call a node safe to stop."""
+SETTLE_TIMEOUT_S = 8.0
+"""After this time, the latest check is accepted. In an unhealthy cluster, each may take seconds."""
+WITHOUT_QUORUM = (
+    "Start the missing nodes; if they are running, name all nodes in -b, and check their network and their logs. "
+    "Do not delete a data directory."
+)
+"""The advice for nodes that run, but cannot report on their cluster because its controller has had no quorum
+since they started."""
+
+
+def diagnose(brokers: BrokerList) -> tuple[list[Finding], bool]:
+    """Like `_check_cluster`, also for nodes that serve no clients because they have no quorum."""
+    try:
+        with slowly("the nodes are responding slowly; still waiting ..."), connect(brokers) as client:
+            return _check_cluster(client)
+    except (TimedOut, ControllerUnavailable):
+        causes = [cause for error in together(contact_error, brokers) if (cause := controller_error(error))]
+        if not causes:
+            raise
+        reason = " ".join(f"{cause.text}." for cause in causes)
+        advice = RESCUE_RECORDS if any(cause.is_quorum_lost for cause in causes) else WITHOUT_QUORUM
+        return [Finding("bad", "cluster", None, reason, advice)], True
+
+
+def _check_cluster(client: NebulaClient) -> tuple[list[Finding], bool]:
+    """Return all findings, and whether they can be summarized. Those about Apache Kafka cannot."""
+    first, levels = cluster_report(client), upgrade_levels(client)
+    upgrading = list(upgrade_findings(levels))
+    if has_first_release(levels):
+        return [*upgrading, *examine(client, foreign=False)], True
+    findings = None if first is None else _check_nodes(client, first, upgrading)
+    return ([*examine(client)], False) if findings is None else (findings + upgrading, True)
+
+
+def _check_nodes(client: NebulaClient, first: ClusterReport, upgrading: Sequence[Finding] = ()) -> list[Finding] | None:
+    """Fetch the nodes' states, and check that the running ones also serve clients. None if a node has no reports."""
+    addresses = {node.id: (node.host, node.port) for node in client.nodes()}
+
+    def silent(report: ClusterReport) -> dict[int, ClientError | None]:
+        up = [node["id"] for node in report["nodes"] if node["state"] == "up" and node["id"] in addresses]
+        return dict(zip(up, together(lambda node: contact_error(addresses[node]), up), strict=True))
+
+    reasons = silent(first)
+    report = settled_report(lambda: cluster_report(client), {node for node, why in reasons.items() if why is not None})
+    if report is None:
+        return None
+    reported_at, findings = time.monotonic(), list(cluster_findings(client, report, addresses, reasons, upgrading))
+    if consistent(findings) is not findings:
+        time.sleep(LASTS_S)
+        if (report := cluster_report(client)) is None:
+            return None
+        reported_at = time.monotonic()
+        findings = lasting(findings, list(cluster_findings(client, report, addresses, silent(report), upgrading)))
+    if time.monotonic() - reported_at > CURRENT_S and any(map(_says_safe_to_stop, findings)):
+        return _unsure_of_stopping(findings, still_safe=_safe_to_stop(client))
+    return findings
+
+
+def _safe_to_stop(client: NebulaClient) -> set[str]:
+    """The nodes that can be stopped according to a new report; none if there is no report."""
+    with suppress(ClientError):
+        if report := cluster_report(client):
+            return {node["node"] for node in report.get("nodes", ()) if node.get("may_stop")}
+    return set()
+
+
+def _says_safe_to_stop(finding: Finding) -> bool:
+    return (finding.check, finding.status) == ("stopping", "ok")
+
+
+def _unsure_of_stopping(findings: list[Finding], still_safe: Collection[str] = ()) -> list[Finding]:
+    """The same findings, but only the nodes in `still_safe` remain safe to stop."""
+    unsure = "may not be safe to stop while the cluster's state is changing"
+    return [
+        row._replace(status="unknown", text=unsure) if _says_safe_to_stop(row) and row.node not in still_safe else row
+        for row in findings
+    ]
+
+
+def settled_report(
+    fetch: Callable[[], ClusterReport | None],
+    silent: Collection[int] = (),
+    sleep: Callable[[float], object] = time.sleep,
+) -> ClusterReport | None:
+    """Call `fetch` until its result is stable, and return that.
+
+    A replica problem must persist: a follower may lag briefly, and an election takes a moment. A node that is reported
+    down is accepted immediately. Nodes that are `silent` to clients have probably just failed.
+    """
+    report = None
+    until = time.monotonic() + SETTLE_TIMEOUT_S
+    for number in range(CHECK_ROUNDS_IF_UNREACHABLE):
+        if number and time.monotonic() > until:
+            break
+        if number:
+            sleep(ROUND_PAUSE_S)
+        report = fetch()
+        if report is None:
+            break
+        up = {node["id"] for node in report["nodes"] if node["state"] == "up"}
+        status, all_up = report["verdict"]["status"], len(up) == len(report["nodes"])
+        if up.isdisjoint(silent) and (status == "ok" or (status == "warn" and not all_up)):
+            break
+        if all_up and not silent and number + 1 == CHECK_ROUNDS:
+            break
+    return report
+
+
+def consistent(findings: list[Finding]) -> list[Finding]:
+    """The findings with a verdict that fits them.
+    The nodes are asked after the verdict, and something may have changed since."""
+    first, *others = findings
+    if first.status != "ok" or all(finding.status != "bad" for finding in others):
+        return findings
+    text = "The cluster's state is changing: it was healthy a moment ago, but some nodes now have problems."
+    verdict = Finding("warn", first.check, None, text, "Rerun this command in a few seconds.")
+    return [verdict, *_unsure_of_stopping(others)]
+
+
+def lasting(before: list[Finding], now: list[Finding]) -> list[Finding]:
+    """The findings of now. If the verdict does not fit them, it says whether they may pass:
+    what was bad `before`, too, lasts."""
+    first, *others = now
+    known = {(finding.check, finding.node) for finding in before if finding.status == "bad"}
+    same = [finding for finding in others if finding.status == "bad" and (finding.check, finding.node) in known]
+    if consistent(now) is now or not same:
+        return consistent(now)
+    names = sorted({finding.node or finding.check for finding in same})
+    text = f"The cluster has quorum, but {' and '.join(names)} {'needs' if len(names) == 1 else 'need'} attention."
+    return [Finding("warn", first.check, None, text, same[0].do), *others]
