@@ -1,7 +1,7 @@
 """The `nebula` command.
 
 `main` lists the top-level commands, and imports only the one that runs. Most are modules of `commands`; `apply`,
-`doctor` and `generate` have packages of their own. The other modules are shared by the commands:
+`doctor`, `generate` and `mirror` have packages of their own. The other modules are shared by the commands:
 
 - Running a command: `command_groups`, `running`, `arguments`, `examples`, and `names` for shell completion.
 - Connecting: `cluster`, `context_files`, `first_start` and `bucket_access`.

@@ -13,8 +13,9 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli import cluster, health, replica_moves, reports
-from nebula.cli.commands import groups, members, mirror, secret, tier, transactions
+from nebula.cli.commands import groups, members, secret, tier, transactions
 from nebula.cli.doctor import cluster_checks, diagnosis, kafka
+from nebula.cli.mirror import promotion
 from nebula.client import Config, Node, PartitionInfo, TopicInfo, TopicSchedules
 from nebula.errors.client import ConnectionRefused, InvalidGroup, NoSuchTopic
 from nebula.levels import NEWEST
@@ -189,7 +190,7 @@ class FakeClusterCase(CommandCase):
             groups,
             health,
             members,
-            mirror,
+            promotion,
             replica_moves,
             secret,
             tier,

@@ -5,7 +5,7 @@ import signal
 from copy import deepcopy
 
 from nebula.backup import schedule_reconciliation, schema_ids
-from nebula.cli.commands.mirror import FINISH_S
+from nebula.cli.mirror.promotion import FINISH_S
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import NOT_FENCED
 from nebula.errors.client import ConnectionLost, InvalidRequest, TimedOut

@@ -18,9 +18,7 @@ from nebula.cli.arguments import as_declared_option, parse_start
 from nebula.cli.cluster import BrokerList, brokers_option, connect, named, parse_partition
 from nebula.cli.output import progress
 from nebula.cli.record_format import DecodedBytes, RecordFormatter, format_json, parse_format
-from nebula.cli.record_lines import (
-    argument_bytes,
-)
+from nebula.cli.record_lines import argument_bytes
 
 if TYPE_CHECKING:
     from nebula.client import Message, NebulaClient

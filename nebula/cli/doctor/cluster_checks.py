@@ -9,10 +9,7 @@ from typing import TYPE_CHECKING
 
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.cli import replica_moves, report_paths
-from nebula.cli.cluster import (
-    REPORT_TIMEOUT_S,
-    together,
-)
+from nebula.cli.cluster import REPORT_TIMEOUT_S, together
 from nebula.cli.doctor import older_reports
 from nebula.cli.doctor.failures import failure_findings
 from nebula.cli.doctor.findings import Finding
@@ -24,15 +21,8 @@ from nebula.cli.output import format_count
 from nebula.cli.reports import fetch_report, leaving_out, reporter_id
 from nebula.cli.upgrade_state import behind
 from nebula.cluster.placement import DEFAULT_REPLICAS
-from nebula.errors.client import (
-    ClientError,
-)
-from nebula.errors.words import (
-    NEXT_UPGRADE_STEP,
-    format_duration,
-    join_names,
-    upgrade_in_progress,
-)
+from nebula.errors.client import ClientError
+from nebula.errors.words import NEXT_UPGRADE_STEP, format_duration, join_names, upgrade_in_progress
 from nebula.supervisor.names import machine_of
 
 if TYPE_CHECKING:

@@ -13,11 +13,7 @@ import click
 
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.cli.advice import with_cluster
-from nebula.cli.cluster import (
-    BrokerList,
-    brokers_option,
-    ignored_http,
-)
+from nebula.cli.cluster import BrokerList, brokers_option, ignored_http
 from nebula.cli.doctor.cluster_checks import MAX_LISTED, ONLY_FENCES
 from nebula.cli.doctor.diagnosis import diagnose
 from nebula.cli.doctor.failures import FAILURE_CHECKS
@@ -26,9 +22,7 @@ from nebula.cli.doctor.load import LOAD_CHECKS
 from nebula.cli.doctor.restricted_queues import PAUSE_CHECK
 from nebula.cli.output import output_option, printable, show
 from nebula.cli.running import UNHEALTHY
-from nebula.errors.client import (
-    ClientError,
-)
+from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     pass

@@ -7,12 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from nebula.cli.cluster import (
-    BrokerList,
-    connect,
-    contact_error,
-    together,
-)
+from nebula.cli.cluster import BrokerList, connect, contact_error, together
 from nebula.cli.doctor.cluster_checks import cluster_findings, upgrade_findings
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.doctor.kafka import examine
@@ -20,14 +15,8 @@ from nebula.cli.doctor.node_checks import controller_error
 from nebula.cli.output import slowly
 from nebula.cli.reports import cluster_report
 from nebula.cli.upgrade_state import has_first_release, upgrade_levels
-from nebula.errors.client import (
-    ClientError,
-    ControllerUnavailable,
-    TimedOut,
-)
-from nebula.errors.words import (
-    RESCUE_RECORDS,
-)
+from nebula.errors.client import ClientError, ControllerUnavailable, TimedOut
+from nebula.errors.words import RESCUE_RECORDS
 
 if TYPE_CHECKING:
     from nebula.cli.report_paths import ClusterReport

@@ -7,17 +7,11 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.addresses import text_of
-from nebula.cli.cluster import (
-    ELECTION_S,
-    together,
-    why_silent,
-)
+from nebula.cli.cluster import ELECTION_S, together, why_silent
 from nebula.cli.doctor.findings import Finding
 from nebula.cli.health import out_of_sync
 from nebula.cli.output import format_count
-from nebula.errors.client import (
-    ClientError,
-)
+from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient, Node
