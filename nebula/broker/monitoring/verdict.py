@@ -98,11 +98,10 @@ def verdict(
     full = [node.name for node in nodes if node.disk_full]
     if lost and (not missing or len(lost) == len(offline)):
         return _verdict("bad", *lost_advice(**min(lost, key=lambda each: each["empty"]), more=len(lost) - 1))
-    unfit = [each for each in problems if each["kind"] == ProblemKind.FITNESS]
-    if unfit:
+    if unfit := next((each for each in problems if each["kind"] == ProblemKind.FITNESS), None):
         under_min_isr = [each for each in (*at_min_isr, *without_redundancy) if each.spare < 0]
         result = _partial_failure(unfit, [*offline, *under_min_isr], missing_text, missing_advice)
-        return {**result, "problem_index": problems.index(unfit[0])}
+        return {**result, "problem_index": problems.index(unfit)}
     if offline:
         has = "have" if len(offline) > 1 else "has"
         text = f"{format_partitions(offline)} {has} no leader, and cannot accept writes."
@@ -175,13 +174,13 @@ def _replication_advice(nodes: Sequence[NodeAssessment], without_redundancy: Seq
 
 
 def _partial_failure(
-    unfit: Sequence[HealthProblem], stopped: Sequence[PartitionHealth], missing_text: str, missing_advice: str
+    unfit: HealthProblem, stopped: Sequence[PartitionHealth], missing_text: str, missing_advice: str
 ) -> Verdict:
     """The verdict while a running node fails a fitness check.
     `stopped` are the partitions without a leader or a quorum."""
     impact = f"{format_partitions(stopped)} cannot accept writes." if stopped else ""
-    text = " ".join(filter(None, (unfit[0]["text"], impact, f"{missing_text}." if missing_text else "")))
-    todo = " ".join(filter(None, (unfit[0]["todo"], missing_advice, "Do not stop another node.")))
+    text = " ".join(filter(None, (unfit["text"], impact, f"{missing_text}." if missing_text else "")))
+    todo = " ".join(filter(None, (unfit["todo"], missing_advice, "Do not stop another node.")))
     return _verdict("bad" if stopped else "warn", text, todo)
 
 
