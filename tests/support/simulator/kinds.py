@@ -29,6 +29,7 @@ from tests.support.simulator.cluster.mirrors import MirrorWorld
 from tests.support.simulator.cluster.partial import PartialFailureWorld
 from tests.support.simulator.cluster.plain_producers import PlainProducersWorld
 from tests.support.simulator.cluster.restoring import RestoringWorld
+from tests.support.simulator.cluster.retry_resets import RetryResetWorld
 from tests.support.simulator.cluster.saturated import DividedSyncsWorld, SaturatedTransactionsWorld, SaturatedWorld
 from tests.support.simulator.cluster.short_jobs import ShortJobsWorld
 from tests.support.simulator.cluster.tiers import TieredWorld
@@ -103,6 +104,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     **LATE_CALLS,
     "jobs of run": lambda seed: JobWorld(seed, RunWorker),
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
+    "resets of waiting retries": RetryResetWorld,
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
     "paused and limited jobs": lambda seed: LimitedWorld(
         seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]

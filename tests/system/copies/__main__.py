@@ -13,8 +13,10 @@ import time
 
 from tests.system.copies.machines import Backups, Migrations, Targets, TieredBackups, run_examples
 from tests.system.copies.mirror_machines import Failovers, Switches
+from tests.system.copies.queue_machine import QueueCopies
 from tests.system.copies.rescue_machine import OlderCopies, Rescues
 
+MACHINES = Backups, TieredBackups, Migrations, Targets, Switches, Failovers, Rescues, OlderCopies, QueueCopies
 EXAMPLES = 10
 """Examples of each machine for one seed."""
 
@@ -26,7 +28,7 @@ def main() -> int:
     options = parser.parse_args()
     deadline, runs, failures = time.monotonic() + options.seconds, 0, 0
     for seed in itertools.takewhile(lambda _seed: time.monotonic() < deadline, itertools.count(options.seed)):
-        for machine in (Backups, TieredBackups, Migrations, Targets, Switches, Failovers, Rescues, OlderCopies):
+        for machine in MACHINES:
             print(f"seed {seed}: {machine.__name__}", flush=True)
             runs += 1
             try:

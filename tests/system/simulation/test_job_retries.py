@@ -11,6 +11,7 @@ from nebula.client.core.jobs import policy
 from nebula.client.core.jobs.queue import retry_topic as job_retries
 from nebula.records.retries import retry_topic
 from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobWorker
+from tests.support.simulator.cluster.retry_resets import RetryResetWorld
 from tests.support.tiers import in_tier
 
 TIER = "gate"
@@ -265,6 +266,14 @@ class FailoverTests(SceneCase):
         Program(self.cluster, self.note)
         self.cluster.drain((MAILS,))
         self.assertEqual({job.key.decode() for job in self.seen}, set(self.cluster.jobs))
+
+
+@in_tier("full")
+class ResetTests(SynchronousTestCase):
+    def test_seeds(self):
+        """If this failed, a failover would hide a waiting retry from the lag, or let it survive a reset."""
+        for seed in range(4):
+            RetryResetWorld(seed).run()
 
 
 class TopicOrderTests(SceneCase):

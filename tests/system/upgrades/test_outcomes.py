@@ -180,6 +180,52 @@ with tempfile.NamedTemporaryFile("w") as file:
         finish(dict(members=members, sent=sorted(sent)))
 """
 
+PATTERN_READERS = f"""{POSTPONING}
+from confluent_kafka import Consumer
+
+with Broker(group_consumer_heartbeat=0.5) as broker:
+    client, pattern, by_broker, by_client = broker.client(), "^.*[.]orders$", [], []
+    client.create_topic("eu.orders", 1)
+    start(broker.client(), by_broker.append, pattern, group="billing", protocol="consumer")
+    archive = Consumer({{
+        "bootstrap.servers": broker.bootstrap, "group.id": "archive", "auto.offset.reset": "earliest",
+        "topic.metadata.refresh.interval.ms": 500,
+    }})
+    archive.subscribe([pattern])
+
+    def poll():
+        by_client.extend(each for each in archive.consume(10, 0) if not each.error())
+
+    start_queue(client, broker.client())
+    until(lambda: poll() or min(map(len, (sent, by_broker, by_client))) >= 3)
+    until(lambda: poll() or min(len(by_broker), len(by_client)) >= 6, 5)
+    archive.close()
+    finish(dict(by_broker=len(by_broker), by_client=len(by_client)))
+"""
+
+WAITING_FOR_NO_LAG = f"""{POSTPONING}
+def by_command():
+    main = [sys.executable, "-c", "from nebula.cli.main import main; main()"]
+    output = subprocess.check_output([*main, "group", "lag", "mail.orders", "-o", "json", "-b", broker.bootstrap])
+    return sum(row["lag"] for row in json.loads(output))
+
+def by_client():
+    return sum(row.lag for row in client.group_lag("mail.orders"))
+
+def have_gone_on():
+    for lag in (by_client, by_command):
+        if lag.__name__ not in finished and lag() == 0:
+            finished[lag.__name__] = len(sent)
+    return len(finished) == 2
+
+with Broker() as broker:
+    client, finished = broker.client(), dict()
+    client.create_topic("eu.orders", 1)
+    start_queue(client, broker.client())
+    until(have_gone_on)
+    finish(finished)
+"""
+
 
 class OutcomeTests(SynchronousTestCase):
     def check(
@@ -206,6 +252,16 @@ class OutcomeTests(SynchronousTestCase):
     def test_least_permissions(self) -> None:
         """If this failed, a worker or a monitor would need another ACL after an upgrade."""
         self.check(LEAST_PERMISSIONS, {"members": 1, "sent": [*"abc"]}, {EIGHTH: {"members": "NotAuthorised"}}, SEVENTH)
+
+    def test_readers_by_pattern(self) -> None:
+        """If this failed, a group that reads by pattern would get another group's retries, whoever matches it."""
+        readers = "by_broker", "by_client"
+        self.check(PATTERN_READERS, dict.fromkeys(readers, 3), {EIGHTH: dict.fromkeys(readers, 6)}, SEVENTH)
+
+    def test_scripts_that_wait_for_no_lag(self) -> None:
+        """If this failed, such a script would go on before the jobs have finished, or never."""
+        scripts = "by_client", "by_command"
+        self.check(WAITING_FOR_NO_LAG, dict.fromkeys(scripts, 3), {EIGHTH: dict.fromkeys(scripts, 0)}, SEVENTH)
 
     def test_doctor(self) -> None:
         """If this failed, a script that waits for `doctor` would stop because of an application's ordinary work."""

@@ -362,12 +362,9 @@ class JobCluster(SimulatedCluster):
         return any(run.outcome == "running" for run in self.runs)
 
     def _is_empty(self, queue: str) -> bool:
-        """A job moves between its partition and the schedules, so the lag must be the same before and after those."""
+        """If the lag omitted a waiting retry, the check of guarantee 1 would come too early, and fail."""
         rows = self._lag(queue)
-        if not rows or any(row.lag for row in rows):
-            return False
-        has_retries = any(row.topic == retry_topic(queue) for row in rows)
-        return not has_retries or (self.waiting(queue) == 0 and self._lag(queue) == rows)
+        return bool(rows) and not any(row.lag for row in rows)
 
     def _lag(self, queue: str) -> list[Any]:
         return self.do(self.admin.group_lag(queue).addErrback(lambda failure: failure.trap(ClientError) and []))
