@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S
 from nebula.testing.processes import START_S, eventually
 from tests.support.shared_clusters import fresh, shared
+from tests.support.tiers import in_tier
 
 TIER = "full"
 ALSO_TESTS = ("broker/kafka",)
@@ -146,11 +147,13 @@ class InterruptionTests(LoneHandlerCase):
     def test_a_signal_handler_raises(self):
         """If this failed, an exception at any point of an exchange could hang the process, or lose a job."""
         self.fill()
-        for trial in range(trials := 8):
-            program = f"if count == 50: signal.setitimer(signal.ITIMER_REAL, {(trial + 1) * 0.00004})"
-            self.assertEqual(self.start("asyncio", program).wait(START_S), 0)
-        self.assertLessEqual(len(self.finish("asyncio", self.start("asyncio"))), trials)
+        places = "accepted_ranges", "send_next_jobs", "_flush", "has_input", "feed", "add_new_jobs", "_admit"
+        for name in places:
+            hook = f"lambda at, *_: at.f_code.co_name == {name!r} and signal.raise_signal(signal.SIGALRM)"
+            self.assertEqual(self.start("asyncio", f"if count == 30: sys.setprofile({hook})").wait(START_S), 0)
+        self.assertEqual(self.finish("asyncio", self.start("asyncio")), [])
 
+    @in_tier("gate")
     def test_a_late_response(self):
         """If this failed, the core would not continue a request for which its handler has stopped waiting."""
         for mode in MODES:

@@ -4,6 +4,7 @@ import asyncio
 import json
 import subprocess
 import sys
+import threading
 import time
 from datetime import timedelta
 from urllib.request import urlopen
@@ -442,6 +443,21 @@ class GroupTests(BrokerCase):
             self.assertEqual([next(jobs).deliveries, next(jobs).deliveries], [1, 2])
             jobs.commit()
         self.broker.wait_until_consumed("g")
+
+    def test_expired_lock_of_a_busy_worker(self):
+        """Broken: a worker that has begun to use NextJobs would escape the fault."""
+        self.publish("a" * 30)
+        offsets, stop = [], threading.Event()
+
+        def handle(job):
+            offsets.append(job.offset)
+            if len(offsets) == 10:
+                self.broker.expire_lock("g")
+            if job.offset == 29:
+                stop.set()
+
+        self.client.run(handle, "t", group="g", protocol="share", concurrency=1, stop=stop)
+        self.assertEqual(offsets.count(9), 2, offsets)
 
     def test_waiting_without_a_leader(self):
         """Broken: during a pause or an election, a partition whose end is unknown would count as consumed."""

@@ -75,6 +75,12 @@ class ConfirmationTests(NextJobsCase):
             written.callback([code])
             self.assertEqual(self.response(), expected)
 
+    def test_a_state_that_was_loaded_again(self):
+        """If this failed, a response would confirm acknowledgements that were lost with the earlier state."""
+        self.next(0)
+        self.node.shares.known(self.key).end(errors.NOT_LEADER_OR_FOLLOWER)
+        self.assertEqual((self.acquire(), self.exchange(), self.exchange(must_store=True)), ([0], [1], []))
+
     def test_accepting_again_confirms(self):
         """If this failed, a worker could not have its jobs confirmed by another kind of request."""
         self.assertEqual((self.exchange(), self.next(1), self.next(2)), ([1], [2], [3]))
