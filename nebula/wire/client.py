@@ -101,8 +101,7 @@ class ClientConnection:
         self, must_store: bool, max_jobs: int, accepted: Iterable[next_jobs.AcceptedRange], token: Any
     ) -> list[Buffer]:
         """Encode a NextJobs request. The body of its response has the one field `jobs`."""
-        self._serial = self._serial + 1 & 0x7FFFFFFF
-        self._waiting.append((self._serial, next_jobs.NEXT_JOBS, 0, token))
+        self._waiting.append((self.next_correlation_id(), next_jobs.NEXT_JOBS, 0, token))
         return [next_jobs.encode_request(self._serial, must_store, max_jobs, accepted)]
 
     def receive(self, frame: memoryview) -> tuple[Any, int, dict[str, Any]] | list[Buffer] | None:

@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from fcntl import ioctl
+from functools import partial
 from math import inf
 from socket import SHUT_RDWR
 from termios import FIONREAD, TIOCOUTQ
@@ -28,7 +29,7 @@ from time import perf_counter
 from typing import Any
 
 from cryptography import x509
-from twisted.internet.defer import Deferred
+from twisted.internet.defer import Deferred, succeed
 from twisted.internet.error import ConnectionDone
 from twisted.internet.protocol import Factory
 from twisted.logger import Logger
@@ -58,7 +59,7 @@ from nebula.model import Buffer, DecodeError
 from nebula.wire import API_VERSIONS, errors, next_jobs
 from nebula.wire.fast_produce import SingleBatchReader
 from nebula.wire.frames import UnexpectedHTTP
-from nebula.wire.next_jobs import NEXT_JOBS, PartitionJobs
+from nebula.wire.next_jobs import NEXT_JOBS
 
 MAX_FRAME = 100 << 20
 """socket.request.max.bytes of Kafka."""
@@ -362,18 +363,21 @@ class ClientProtocol(FramedProtocol):
             correlation_id, must_store, max_jobs, accepted = next_jobs.decode_request(frame)
         except DecodeError as error:
             return self.frame_error(error)
-        response = self.queue_response(ResponseSlot(self))
-        response.api = NEXT_JOBS
+        self.asked = perf_counter()
         self._server.step_down_after_pause()
         jobs = handle(must_store, max_jobs, accepted)
         if isinstance(jobs, list):
-            self._send_jobs(jobs, response, correlation_id)
+            data = next_jobs.encode_response(correlation_id, jobs)
+            if not (self.row or self.pending_bytes) and len(data) <= SMALL_BYTES:  # it needs no slot and no accounting
+                self.send((data,))
+                return self._server.timings[NEXT_JOBS].observe(perf_counter() - self.asked)
+            encoded = succeed(data)
         else:
-            request = wire.Request(NEXT_JOBS, 0, correlation_id, None, {})
-            jobs.addCallback(self._send_jobs, response, correlation_id).addErrback(self._failed, request)
-
-    def _send_jobs(self, jobs: list[PartitionJobs], response: ResponseSlot, correlation_id: int) -> None:
-        self._fill(response, [next_jobs.encode_response(correlation_id, jobs)])
+            encoded = jobs.addCallback(partial(next_jobs.encode_response, correlation_id))
+        response = self.queue_response(ResponseSlot(self))
+        response.api = NEXT_JOBS
+        encoded.addCallback(lambda data: self._fill(response, [data]))
+        encoded.addErrback(self._failed, wire.Request(NEXT_JOBS, 0, correlation_id, None, {}))
 
     def wait_for_budget(self, size: int) -> None:
         """Read nothing more until the commit budget admits the next request, which has `size` bytes.

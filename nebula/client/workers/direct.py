@@ -57,7 +57,8 @@ class DirectFetcher:
                     sender.is_handler_reading = False
                     is_waiting = sender.is_in_flight and has_input and loop.now < deadline
         except BaseException as error:
-            if not is_waiting:  # on asyncio's thread, a signal handler can raise between any two statements
+            # A cancelled wait is harmless. But on asyncio's thread, a signal handler can raise at any other point too.
+            if not is_waiting or isinstance(error, Exception):
                 thread.submit(self._abort, sender, error)
             raise
         thread.short_loans[link] = 0.0

@@ -352,13 +352,16 @@ class SharePartition:
             return False
         accepted = ACKNOWLEDGED, span.delivery_count, "", 0.0
         self.outcomes[ShareOutcome.ACCEPTED] += end - first
+        self.version += 1
+        if not low:
+            self.start = spans.pop(0).end
+            return True
         # Merge with accepted neighbors. `[2:]` is all of a span but its offsets.
         if low and spans[low - 1][2:] == accepted:
             low, first = low - 1, spans[low - 1].first
         if high < len(spans) and spans[high][2:] == accepted:
             high, end = high + 1, spans[high].end
         spans[low:high] = [RecordSpan(first, end, *accepted)]
-        self.version += 1
         return True
 
     def _acknowledge_atomically(

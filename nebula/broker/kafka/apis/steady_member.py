@@ -4,6 +4,8 @@ it acknowledges what it has got, and gets records that nobody has had.
 One object serves all such requests of a session, without a coroutine or a timer for each. It refuses no request:
 `ShareApi` takes any other one from its start, and takes over a waiting one as soon as anything is unusual. That general
 path is the reference.
+
+It serves Kafka's clients, Celery, loops and idle workers. A worker with a backlog uses `next_jobs.py`.
 """
 
 from __future__ import annotations

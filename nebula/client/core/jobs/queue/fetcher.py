@@ -16,7 +16,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE
-from nebula.client.core.consuming.positions import NO_LIMIT, measure_whole_batches
+from nebula.client.core.consuming.positions import NO_LIMIT
 from nebula.client.core.jobs.job import FINISHED
 from nebula.client.core.jobs.queue.acknowledgements import (
     ACCEPTED,
@@ -46,6 +46,7 @@ from nebula.client.core.shares.session import (
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, CorruptRecords, from_kafka
 from nebula.errors.words import format_count
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
+from nebula.records.batch import valid_prefix
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import LACKS_SLOTS
 
@@ -255,7 +256,7 @@ class JobFetcher(ShareFetcher):
             wait_s = 0.0
         session.requested, session.fetched_at = min(jobs, MAX_RECORDS_AT_ONCE), self._loop.now
         sender, is_plain = self.senders.get(session.leader), jobs > 0 and not wait_s and last_tries == WITH_OTHERS
-        if sender is not None and is_plain and sender.start_turn(session.requested):
+        if sender is not None and is_plain and sender.start_turn(session.requested, len(self.sessions) > 1):
             return
         self.senders.pop(session.leader, None)
         for each in session.positions:
@@ -274,10 +275,11 @@ class JobFetcher(ShareFetcher):
         }
         session.acknowledging, requested = bool(accepted), session.requested
         rows: list[bodies.ShareFetchResponsePartitions] = []
-        next_jobs = self.uses_next_jobs and not wait_s and self._loop.now >= session.next_jobs_from
+        is_steady = session.has_backlog and not wait_s and mode == WITH_OTHERS
+        next_jobs = self.uses_next_jobs and is_steady and self._loop.now >= session.next_jobs_from
         try:
             response = await self._acquire(session.leader, positions, accepted, requested, wait_s, mode, next_jobs)
-            if next_jobs and response.get("next_jobs") and mode == WITH_OTHERS and not session.last_try:
+            if next_jobs and response.get("next_jobs") and not session.last_try:
                 self.senders[session.leader] = NextJobsSender(self._loop, self, session, positions)
             rows = [row for topic in response["responses"] for row in topic["partitions"]]
             self._leaders_accept_late = response.get("accepts_late", False)
@@ -327,7 +329,7 @@ class JobFetcher(ShareFetcher):
         if each is not self.positions.get(each.tp):
             return
         try:
-            if measure_whole_batches(data := memoryview(batches))[0] != len(data):
+            if valid_prefix(data := memoryview(batches))[1] != len(data):
                 raise InvalidBatch("its checksum is wrong")
             jobs = read(data, offsets.start, each.tp, (), SharedMessage)
         except InvalidBatch as bad:
@@ -341,7 +343,8 @@ class JobFetcher(ShareFetcher):
         self._deliver(session, each, jobs, (offsets,))
 
     def _deliver(self, session: JobSession, each: JobPosition, jobs: list[Message], acquired: Iterable[range]) -> None:
-        self.receiver.collect()
+        if self.active:
+            self.receiver.collect()
         # A stalled process reads the response late, when the locks may have expired.
         since, finished = min(self._loop.now, session.due_at), self.unconfirmed[each.identity]
         if not finished.isdisjoint(map(_OFFSET, jobs)):

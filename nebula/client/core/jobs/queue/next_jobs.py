@@ -17,7 +17,7 @@ from typing import Protocol
 
 from nebula.client.core.connections.connection import Connection, PendingNextJobs
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition
-from nebula.client.core.jobs.queue.scheduler import TURN_S, JobSession
+from nebula.client.core.jobs.queue.scheduler import PROBE_S, TURN_S, JobSession
 from nebula.client.core.loop import Loop
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.errors.client import ClientClosed, ClientError
@@ -57,9 +57,9 @@ class NextJobsSender:
         self.is_handler_reading = False
         """Whether that handler is reading the response, so that nothing has to be woken for its job."""
 
-    def start_turn(self, jobs: int) -> bool:
+    def start_turn(self, jobs: int, has_other_leaders: bool) -> bool:
         """Send a request for the scheduler. False: ShareFetch is needed."""
-        self.turn_until = self._loop.now + TURN_S
+        self.turn_until = self._loop.now + (TURN_S if has_other_leaders else PROBE_S)
         return self.send(jobs)
 
     def send(self, jobs: int) -> bool:
@@ -103,8 +103,9 @@ class NextJobsSender:
         for each in self._positions:
             each.fetching = False
         for identity, first, end, earlier_end, batches in partitions:
-            missing -= end - first
-            owner.add_new_jobs(session, self._by_identity[identity], range(first, end), earlier_end, batches)
+            if (position := self._by_identity.get(identity)) is not None:
+                missing -= end - first
+                owner.add_new_jobs(session, position, range(first, end), earlier_end, batches)
         session.fetching, session.fetched_at, session.has_backlog = False, self._loop.now, missing <= 0
         if not self.is_handler_reading:
             owner.end_request(session)

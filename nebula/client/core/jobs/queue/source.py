@@ -253,6 +253,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
     def send_next(self, sender: NextJobsSender) -> bool:
         """Acknowledge that job, and ask for one more. False: the core must do both."""
         self._acknowledge([self.backlog.settled.popleft()])
+        self._busy_at = self._loop.now
         return sender.send(1)
 
     # Failed jobs.
