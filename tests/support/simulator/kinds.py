@@ -96,6 +96,9 @@ LATE_CALLS: dict[str, Callable[[int], Any]] = {
     "late calls of mirrors": LateMirrorWorld,
     "late calls of tiers": LateTieredWorld,
     "late calls before an upgrade": LateUpgradeScene,
+    "paused and limited jobs": lambda seed: LimitedWorld(
+        seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
+    ),
 }
 WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),
@@ -106,9 +109,6 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
     "resets of waiting retries": RetryResetWorld,
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
-    "paused and limited jobs": lambda seed: LimitedWorld(
-        seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
-    ),
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "short jobs": ShortJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),

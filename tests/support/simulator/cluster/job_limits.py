@@ -9,6 +9,7 @@ from itertools import accumulate
 
 from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING, PAUSED
 from tests.support.simulator.cluster.jobs import QUEUES, JobWorker, JobWorld, Run
+from tests.support.simulator.cluster.late_calls import LateCalls
 from tests.support.simulator.cluster.settled import unsettled
 
 PAUSE_S = 1.0
@@ -41,6 +42,12 @@ class LimitedWorld(JobWorld):
         self._pauses: list[tuple[float, float]] = []
         self._failovers: list[float] = []
         """The times at which the cluster was seen unsettled."""
+        self.late = LateCalls(self, lambda: bool(self.runs))
+        self.late.delay_chance = 0.0  # calls are only repeated: a node that is not heard may exceed the limits
+
+    def run(self) -> str:
+        with self.late.running():
+            return super().run()
 
     def _begin(self) -> None:
         super()._begin()
