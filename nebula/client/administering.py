@@ -297,7 +297,7 @@ class Administration:
         """
 
         async def pause(deadline: float) -> None:
-            await self._core.groups.require_queue(name, deadline)
+            await self._core.groups.require_pausable(name, deadline)
             now_ms = self._core.cluster.environment.wall_ms() + self._clock_ahead_ms
             until_ms = None if duration is None else now_ms + round(as_converted(duration) * 1000)
             await self._core.admin.alter_group_configs(name, pause_changes(until_ms), deadline)
@@ -314,7 +314,7 @@ class Administration:
         async def resume(deadline: float) -> None:
             configs = await self._core.admin.group_configs(name, deadline)
             if all(configs[key].default for key in PAUSE_CONFIGS if key in configs):
-                await self._core.groups.require_queue(name, deadline)
+                await self._core.groups.require_pausable(name, deadline)
             await self._core.admin.alter_group_configs(name, RESUME_CHANGES, deadline)
 
         return await self._ask(resume, timeout)

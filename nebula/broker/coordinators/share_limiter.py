@@ -122,9 +122,8 @@ class ShareLimiter:
     def _demand(self, now: float) -> LimitDemand:
         has_records, held, wanted = self._queue.has_records(), 0, 0
         if self.limits.max_running_jobs is not None:
-            wanted = running = self._running()
-            if has_records or not self.grant.lacks_slots:
-                wanted = max(running, self._peak, self._earlier_peak)
+            running = self._running()
+            wanted = max(running, self._peak, self._earlier_peak)
             held = max(running, min(self._slots if now < self._slots_until else 0, wanted))
         has_slots = self.limits.max_running_jobs is None or self._slots > 0
         keeps_tokens = has_slots and now < self._tokens_until and (has_records or not self.grant.lacks_tokens)
@@ -144,6 +143,8 @@ class ShareLimiter:
     def _report_if_needed(self) -> None:
         if self._is_asking or self._has_failed or self._is_closed:
             return
+        if self.grant.lacks_slots and not self._queue.has_records():
+            self._peak = self._earlier_peak = 0  # other nodes need the slots that this one cannot fill
         demand = self._demand(now := self._clock.seconds())
         if self._is_due or self._is_urgent(demand):
             self._cancel_timer()

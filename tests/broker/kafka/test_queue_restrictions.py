@@ -2,6 +2,7 @@
 
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.needed_levels import needed_level
+from nebula.cluster.shares.allocation import LimitAllocator
 from nebula.levels import NINTH
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import IS_PAUSED, MAX_RATE, MAX_RUNNING, PAUSED, PAUSED_UNTIL
@@ -89,6 +90,28 @@ class RestrictionTests(ShareGroupTestCase):
         self.assertEqual(self.got(self.successResultOf(other)), [("c", 1)])
         self.edit(MAX_RUNNING, None, DELETE)
         self.assertEqual(len(self.got(self.fetch("m", 3))), 7)
+
+    def test_reports_end_with_the_backlog(self):
+        """If this failed, a node would call the allocator without a pause once a full queue has become empty."""
+        allocate, reports = LimitAllocator.allocate, []
+
+        def count(*arguments):
+            reports.append(arguments)
+            assert len(reports) < 50
+            return allocate(*arguments)
+
+        self.patch(LimitAllocator, "allocate", count)
+        self.assertEqual(len(self.got(self.fetch("m", 1, max_records=8, share_acquire_mode=1))), 8)
+        self.config(MAX_RUNNING, "1")
+        other = self.waiting_fetch(0, member="other")
+        self.wait(1)
+        self.acknowledge("m", 2, (0, 8, ACCEPT))
+        self.assertEqual(self.got(self.successResultOf(other)), [("j", 1)])
+        self.acknowledge("other", 1, (9, 9, ACCEPT))
+        self.wait(2)
+        reports.clear()
+        self.wait(2)
+        self.assertEqual(reports, [])
 
     def test_rate(self):
         """If this failed, a member that takes whole batches would exceed the rate."""

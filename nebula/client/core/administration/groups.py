@@ -29,7 +29,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.levels import OWNED_RETRIES
+from nebula.levels import OWNED_RETRIES, QUEUE_LIMITS
 from nebula.model import DecodeError, TopicPartition
 from nebula.records.committed_progress import progress_of
 from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
@@ -339,8 +339,13 @@ class GroupCalls:
                 raise
         return True
 
-    async def require_queue(self, name: str, deadline: float) -> None:
-        """:raises InvalidGroup: there is no share group of this name."""
+    async def require_pausable(self, name: str, deadline: float) -> None:
+        """:raises InvalidGroup: there is no share group of this name. :raises UnsupportedByBroker: none can pause."""
+        if await cluster_level(self._cluster, deadline) < QUEUE_LIMITS:
+            raise UnsupportedByBroker(
+                f"pauses need Nebula's cluster level {QUEUE_LIMITS}. "
+                "When all nodes run 0.7 or later, run `nebula upgrade`"
+            )
         if not await self._is_shared(name, deadline):
             await self.describe(name, deadline)
             raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")

@@ -307,6 +307,8 @@ async def list_schedules(
                 report = await topics.report(path, deadline, topic=schedule_topic(topic))
             except (NoSuchTopic, InvalidTopic):
                 raise missing from None
+        if recurring and isinstance(report, dict) and report["error"].get("code") == "NEB-2401":  # an unknown report
+            raise UnsupportedByBroker("listing only the recurring schedules needs nodes of Nebula 0.7 or later")
         if isinstance(report, dict):  # the node knows the report, and gives the reason
             raise InvalidRequest(report["error"]["text"])
     if not isinstance(report, list):
