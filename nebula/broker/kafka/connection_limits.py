@@ -14,7 +14,6 @@ from contextlib import suppress
 from functools import partial
 from time import perf_counter
 from typing import Any, Protocol
-from weakref import WeakSet
 
 from twisted.logger import Logger
 
@@ -160,7 +159,7 @@ class IdleClients:
         self._connections = connections
         self._after = after_s
         self._next = perf_counter()
-        self._held: WeakSet[LimitedConnection] = WeakSet()
+        self._held: set[LimitedConnection] = set()
         """Clients that had buffered responses at the last scan."""
         self._moving: dict[LimitedConnection, Transfer] = {}
 
@@ -173,6 +172,7 @@ class IdleClients:
         late, self._next = now - self._next > FIRST_S / 2, now + pause
         if late:
             return  # the node itself stalled, so requests may be unread
+        self._held = {connection for connection in self._held if connection.open}
         before, self._moving = self._moving, {}
         self._scans.visit(list(self._connections), partial(self._check, now, before), self._log_closed)
 

@@ -11,7 +11,7 @@ from twisted.logger import Logger
 from twisted.python.failure import Failure
 
 from nebula.broker.process.clock import NodeClock
-from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
@@ -73,7 +73,7 @@ class RetentionRounds:
         Deferred.fromCoroutine(self._round()).addBoth(over)
 
     async def _round(self) -> None:
-        topics = Pace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
+        topics = TimedPace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
         policies = {topic.name: RetentionConfig.of(topic.configs) async for topic in topics}
         by_id = self._state().topics.by_id
         local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
