@@ -64,9 +64,10 @@ PLAIN = {str: "text", int: "integer", float: "number", bool: "boolean", Any: "an
 def answers() -> Iterator[tuple[str, type, Mapping[str, str]]]:
     """Each path that is read once, the type of its answer, and its parameters."""
     details = get_type_hints(ApiDetailPages, include_extras=True)
-    for name, hint in get_type_hints(ApiPages, include_extras=True).items():
-        if name != "events":
-            yield f"/api/{name}", *_signature(hint)
+    pages = get_type_hints(ApiPages, include_extras=True)
+    for name in pages | details:
+        if name in pages and name != "events":
+            yield f"/api/{name}", *_signature(pages[name])
         if name in details:
             yield f"/api/{name}/NAME", *_signature(details[name])
 

@@ -23,10 +23,11 @@ from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.failures.service import FailureCounts
 from nebula.broker.http.console import queues
-from nebula.broker.http.console.calls import count_jobs, describe_queue_limits, list_open_transactions
+from nebula.broker.http.console.calls import count_jobs, describe_queue_limits, list_open_transactions, read_jobs
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.console import Console
 from nebula.broker.http.console.console_users import ConsoleUsers, http_caller
+from nebula.broker.http.console.jobs.reading import JobReader
 from nebula.broker.http.console.partition_search import PartitionSearcher
 from nebula.broker.http.console.transactions import open_here
 from nebula.broker.http.rest.registry import SchemaRegistry
@@ -275,7 +276,10 @@ def console(node: NodeParts) -> Console:
         failures=find_feature(node, failures),
     )
     list_open_transactions.serve(calls, partial(open_here, broker.transactions, node.health_checks))
-    count_jobs.serve(calls, queues.QueueCounter(broker.shares, node.replicas, node.env.clock).count)
+    counter = queues.QueueCounter(broker.shares, node.replicas, node.env.clock)
+    reader = JobReader(node.replicas, counter, find_feature(node, schedules), searcher, node.env.clock, broker.turns)
+    count_jobs.serve(calls, counter.count)
+    read_jobs.serve(calls, reader.read)
     describe_queue_limits.serve(calls, broker.shares.reached_limits)
     return console
 

@@ -22,6 +22,7 @@ COMMANDS = {
         "Create, list, change and delete topics; produce and consume records.",
     ),
     "group": ("nebula.cli.commands.groups:group", "List, reset and delete consumer groups and queues; show their lag."),
+    "job": ("nebula.cli.commands.jobs:job", "List and steer a queue's jobs, retries and dead letters."),
     "schema": ("nebula.cli.commands.schemas:schema", "Register, check and list schemas."),
     "sql": ("nebula.cli.commands.sql:sql", "Query topics with SQL; export to Parquet or CSV."),
     "schedule": ("nebula.cli.commands.schedules:schedule", "Create, list and cancel scheduled records."),
@@ -81,7 +82,7 @@ ALIASES = {
     "quotas": "quota list", "contexts": "context list", "users": "user list", "profile": "context", "start": "node",
     "server": "node", "error": "errors", "consumers": "group list", "cluster info": "members",
     "cluster describe": "members", "cluster status": "doctor", "cluster health": "doctor",
-    "list topics": "topic list", "list groups": "group list", "list nodes": "members",
+    "list topics": "topic list", "list groups": "group list", "list nodes": "members", "jobs": "job list",
 }  # fmt: skip
 """Command names that users of other tools expect."""
 

@@ -14,6 +14,7 @@ from nebula.client.blocking import NebulaClient, Records
 from nebula.client.core.administration.acls import Acl, AclFilter
 from nebula.client.core.administration.admin import Config, Moving, PartitionInfo, Quorum, Quota, TopicInfo, User
 from nebula.client.core.administration.groups import GroupInfo, GroupReset, GroupRow, Lag, MemberInfo
+from nebula.client.core.administration.jobs import JobErrorCount, JobInfo, JobPage
 from nebula.client.core.administration.open_transactions import OpenTransaction
 from nebula.client.core.client import Consume, Node
 from nebula.client.core.jobs.policy import GiveUp, PauseQueue, Retry
@@ -36,6 +37,9 @@ __all__ = [
     "GroupInfo",
     "GroupReset",
     "GroupRow",
+    "JobErrorCount",
+    "JobInfo",
+    "JobPage",
     "Lag",
     "MemberInfo",
     "Message",

@@ -14,7 +14,6 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, cast
 from uuid import UUID
 
-from nebula.client.administering import Administration
 from nebula.client.base_records import BaseRecords, end_normally
 from nebula.client.checked_calls import at_once, call, check_error_types, checked_call, checks_itself
 from nebula.client.core.arguments import REQUIRED, no_such_method
@@ -36,6 +35,7 @@ from nebula.client.core.records.building import Message, RecordValue
 from nebula.client.core.values import check_seconds, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import reading, required
+from nebula.client.steering import JobSteering
 from nebula.client.workers.letters import end_failed_block
 from nebula.client.workers.methods import WorkerMethods
 from nebula.compat.arguments import renamed_argument
@@ -112,7 +112,7 @@ class Block:
         return wraps(function)(blocking if self._blocks else awaiting)
 
 
-class BaseClient(WorkerMethods, Administration, Generic[RecordsT, FutureT, BlockT]):
+class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT]):
     """The methods of all three clients."""
 
     _host: ClientHost

@@ -56,6 +56,22 @@ def plan_commit_reset(committed: tuple[Offset, str], target: Offset, may_keep: b
     return plan._replace(metadata=metadata + encode_retries(plan.offset, retries, MAX_METADATA_BYTES - len(metadata)))
 
 
+def skip_records(committed: tuple[Offset, str], offsets: set[Offset]) -> PartitionReset | None:
+    """Plan a consumer group's commit in which these records are finished too. None if its metadata cannot say so."""
+    unfinished, end = unfinished_of(committed)
+    end = max(committed[0], end)
+    if committed[0] < 0 or (new_end := max(end, max(offsets) + 1)) - end > 8 * MAX_METADATA_BYTES:
+        return None
+    unfinished.update(range(end, new_end))
+    left = sorted(unfinished - offsets)
+    first, metadata = (left[0], metadata_of(left, new_end)) if left else (new_end, "")
+    if left and not metadata:
+        return None
+    retries = [each for each in decode_retries(*committed) if each.offset not in offsets]
+    metadata += encode_retries(first, retries, MAX_METADATA_BYTES - len(metadata))
+    return PartitionReset(first, len(unfinished) - len(left), metadata=metadata)
+
+
 def plan_share_reset(start: Offset, spans: bytes, target: Offset, may_keep: bool) -> PartitionReset:
     """Like `plan_commit_reset`, for a share group's start offset and packed spans."""
     rows = list(PACKED_SPAN.iter_unpack(spans))

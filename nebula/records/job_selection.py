@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from nebula.model import Offset
 
+ListedState = Literal["running", "retrying", "dead", "ready"]
+LISTED_STATES: tuple[ListedState, ...] = "running", "retrying", "dead", "ready"
+"""The states of unfinished jobs, in the order of a list."""
 MAX_ERROR_LENGTH = 200
 MAX_SELECTED_JOBS = 100
 """The job IDs in one selection. A request, and the metadata of a resend's commit, must hold them."""

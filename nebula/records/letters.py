@@ -84,6 +84,22 @@ def failure_of(headers: Sequence[HeaderPair]) -> LetterFailure | None:
     return LetterFailure(*((added.get(prefix + name) or b"").decode(errors="replace") for name in names))
 
 
+class LetterDetails(NamedTuple):
+    """The optional facts about a letter's last failure."""
+
+    attempts: int | None
+    timestamp: int | None
+    """The time of the original record."""
+    traceback: str | None
+
+
+def details_of(headers: Sequence[HeaderPair]) -> LetterDetails:
+    added = {name: value for name, value in headers[_last_origin(headers) :] if value}
+    attempts = added.get(CLIENT_PREFIX + "attempts") or added.get(BROKER_PREFIX + "delivery.count", b"")
+    traceback = added.get(CLIENT_PREFIX + "traceback", b"").decode(errors="replace")
+    return LetterDetails(_number(attempts), _number(added.get(CLIENT_PREFIX + "timestamp", b"")), traceback or None)
+
+
 def origin_of(key: bytes | None, value: bytes | None, headers: Sequence[HeaderPair]) -> LetterOrigin | None:
     """The origin that was added last to a record's headers. None if the record is no dead letter."""
     if (first := _last_origin(headers)) is None:

@@ -1,50 +1,102 @@
 """The progress of resending a partition of a dead letter topic, which the client and the console share.
 
-All letters before the committed offset of the group TOPIC-resent were resent. A resend of one group's letters cannot
-move that offset past a letter of another group. It then records its own offset in the commit's metadata, which has a
-word ``DIGEST@OFFSET`` for each such group. DIGEST stands for the group's name, which may have any length.
+All letters before the committed offset of the group TOPIC-resent were resent. A resend of some letters cannot move that
+offset past another one. It then records in the commit's metadata up to which offset its own were sent:
+
+    DIGEST@OFFSET           the letters of a group, or of one of its jobs. DIGEST stands for names of any length
+    DIGEST~FILTER~OFFSET    those of a group's letters that match an error filter, which is in base64
 """
 
 from __future__ import annotations
 
 import re
+from base64 import b64decode, b64encode
 from collections.abc import Sequence
 from hashlib import blake2b
 
 from nebula.model import Offset
-from nebula.records.letters import failure_of
+from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, matches_error
+from nebula.records.letters import LetterFailure, failure_of, origin_of
 from nebula.records.record import HeaderPair
+from nebula.records.retries import RetryState, retry_topic
 
+MAX_SELECTION_BYTES = 3500
+"""The part of a commit's 4,096 bytes of metadata that selections may fill. The rest is for whole groups."""
 _GROUP_OFFSET = re.compile(r"\b([0-9a-f]{12})@([0-9]{1,19})\b")
+_BASE64 = r"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?"
+_ERROR_OFFSET = re.compile(rf"\b([0-9a-f]{{12}})~({_BASE64})~([0-9]{{1,19}})\b")
+TOO_MANY_SELECTIONS = (
+    "too many selections of these dead letters were resent to record another. Run `nebula topic resend` for the rest"
+)
 
 
-def _digest(group: str) -> str:
-    return blake2b(group.encode(errors="replace"), digest_size=6).hexdigest()
+def _digest(group: str, job: JobId | None = None) -> str:
+    name = group if job is None else f"{group}\0{job}"
+    return blake2b(name.encode(errors="replace"), digest_size=6).hexdigest()
+
+
+def job_of_letter(headers: Sequence[HeaderPair], group: str) -> JobId:
+    """The job that a group's dead letter stands for."""
+    if (origin := origin_of(None, None, headers)) is None:
+        return JobId("", 0, 0)
+    if origin.topic == retry_topic(group) and (state := RetryState.of(origin.headers)):  # the broker gave a retry up
+        return JobId(*state[:3])
+    return JobId(origin.topic, origin.partition or 0, origin.offset or 0)
 
 
 class ResendProgress:
     """Tells which letters of a partition were resent, and follows one further resend."""
 
-    def __init__(self, committed: Offset = 0, metadata: str = "", group: str | None = None) -> None:
-        """:param group: the group whose letters are to be resent; None for all."""
-        self._group = group
+    def __init__(
+        self, committed: Offset = 0, metadata: str = "", group: str | None = None, jobs: JobSelection = ALL_JOBS
+    ) -> None:
+        """:param group: the group whose letters are to be resent; None for all. :param jobs: some of its jobs."""
+        self._group, self._jobs = group, jobs
         self._ends = {digest: int(end) for digest, end in _GROUP_OFFSET.findall(metadata)}
+        self._error_ends = {
+            (digest, b64decode(wanted).decode(errors="replace")): int(end)
+            for digest, wanted, end in _ERROR_OFFSET.findall(metadata)
+        }
         self.start = committed if group is None else max(committed, self._ends.get(_digest(group), committed))
         """The offset from which the resend reads."""
         self._first_left = committed if self.start > committed else None
-        """The offset of the first letter that is left for another group's resend."""
+        """The offset of the first letter that is left for another resend."""
+        self._selected_ends: dict[JobId | None, Offset] = {}
+        """The offset after the last selected letter of each job or, under None, of the error filter."""
 
-    def was_resent(self, offset: Offset, group: str) -> bool:
-        """Whether a letter at or after the committed offset was resent with the others of its group."""
-        return bool(self._ends) and offset < self._ends.get(_digest(group), 0)
+    @property
+    def has_space(self) -> bool:
+        """Whether the metadata can record this resend."""
+        if self._jobs == ALL_JOBS:
+            return True
+        keys: Sequence[JobId | None] = self._jobs.ids or [None]
+        return len(self._metadata(0, dict.fromkeys(keys, max(self.start, 10**9) * 10))) <= MAX_SELECTION_BYTES
+
+    def was_resent(self, offset: Offset, failure: LetterFailure, headers: Sequence[HeaderPair]) -> bool:
+        """Whether a letter at or after the committed offset was resent."""
+        if not self._ends and not self._error_ends:
+            return False
+        group, own = failure.group, _digest(failure.group)
+        return (
+            offset < self._ends.get(own, 0)
+            or (bool(self._ends) and offset < self._ends.get(_digest(group, job_of_letter(headers, group)), 0))
+            or any(
+                digest == own and offset < end and matches_error(wanted, failure.error)
+                for (digest, wanted), end in self._error_ends.items()
+            )
+        )
 
     def select(self, offset: Offset, headers: Sequence[HeaderPair]) -> bool:
         """Whether a record belongs to this resend. Call this for each record from `start` on, in order."""
         if (failure := failure_of(headers)) is None:
             return self._group is None
-        if self.was_resent(offset, failure.group):
+        if self.was_resent(offset, failure, headers):
             return False
         is_selected = self._group in (None, failure.group)
+        if is_selected and self._jobs != ALL_JOBS:
+            job = job_of_letter(headers, failure.group)
+            if is_selected := self._jobs.has(job, failure.error):
+                self._selected_ends[job if self._jobs.error is None else None] = offset + 1
         if not is_selected and self._first_left is None:
             self._first_left = offset
         return is_selected
@@ -52,5 +104,20 @@ class ResendProgress:
     def to_commit(self, end: Offset) -> tuple[Offset, str]:
         """The offset and the metadata which say that the selected letters before `end` were resent."""
         offset = end if self._first_left is None else min(end, self._first_left)
-        ends = self._ends if self._group is None else self._ends | {_digest(self._group): end}
-        return offset, " ".join(f"{digest}@{each}" for digest, each in ends.items() if each > offset)
+        if self._group is not None and self._jobs == ALL_JOBS:
+            return offset, self._metadata(offset, {None: end})
+        return offset, self._metadata(offset, {job: min(end, each) for job, each in self._selected_ends.items()})
+
+    def _metadata(self, committed: Offset, added: dict[JobId | None, Offset]) -> str:
+        ends, error_ends = dict(self._ends), dict(self._error_ends)
+        for job, end in added.items():
+            digest = _digest(self._group or "", job)
+            if (wanted := self._jobs.error) is None:
+                ends[digest] = max(end, ends.get(digest, 0))
+            else:
+                error_ends[digest, wanted] = max(end, error_ends.get((digest, wanted), 0))
+        words = [f"{digest}@{end}" for digest, end in ends.items() if end > committed]
+        for (digest, wanted), end in error_ends.items():
+            if end > max(committed, ends.get(digest, 0)):
+                words.append(f"{digest}~{b64encode(wanted.encode()).decode()}~{end}")
+        return " ".join(words)

@@ -46,6 +46,9 @@ FURTHER_LINES = (
     "doctor -v",
     "group resume QUEUE",
     "txn abort NAME",
+    "job list QUEUE",
+    "job describe QUEUE orders-0@0",
+    "job describe NAME orders-0@9",
     "topic consume orders -e -J",
     "topic consume orders -e -f '%h %s'",
     "sql 'select * from orders' -o csv",
@@ -102,6 +105,9 @@ class ControlCharacterTests(SynchronousTestCase):
         client.publish("orders", "k", {NAME: 1}, headers={NAME: "v"})
         client.publish("orders", "k", "v", at=4000000000, schedule_id=NAME)
         client.publish("letters", "k", "v", headers={"dead.topic": NAME, "dead.group": NAME})
+        facts = {"topic": "orders", "offset": "9", "group": NAME, "error": NAME, "traceback": NAME}
+        client.create_topic("orders-dead", 1)
+        client.publish("orders-dead", NAME, NAME, headers={f"dead.{name}": fact for name, fact in facts.items()})
         client.add_acls([Acl(f"User:{NAME}", "read", "group", NAME), Acl(f"User:{NAME}", "read", "topic", "orders")])
         client.alter_quota({"user": NAME, "client-id": NAME}, {"producer_byte_rate": 1e6})
         with client.consume("orders", group=f"{NAME}IDLE", timeout=60) as idle:

@@ -28,6 +28,7 @@ from nebula.errors import (
     CommitFailed,
     InvalidArgument,
     InvalidRecord,
+    InvalidRequest,
     NoSuchTopic,
     TransactionAborted,
 )
@@ -283,6 +284,22 @@ class Contract:
                         raise away.pop()
                     seen.append(record.json())
         self.assertEqual((seen, self.stored("out-dead")), ([1, 3], ["no JSON"]))
+
+    @in_tier("gate")
+    @program
+    async def test_jobs_are_listed_and_steered(self: Any) -> None:
+        """If this failed, one of the clients could not show or skip a job."""
+        self.other.publish_many("out", [("k", "1"), ("k", "2")])
+        with self.other.consume("out", group="g") as records:
+            next(records)
+            records.commit()
+        async with self.client() as client:
+            (job,) = (await got(client.list_jobs("g"))).jobs
+            self.assertEqual((await got(client.describe_job("g", job.id))).record.value, b"2")
+            with self.assertRaises(InvalidRequest):
+                await got(client.retry_jobs("g", job.id))
+            self.assertEqual(await got(client.discard_jobs("g", job.id)), 1)
+            self.assertEqual(await got(client.resend_jobs("g", all=True)), ({}, 0))
 
     @program
     async def test_dead_letters_hooks(self: Any) -> None:

@@ -1,39 +1,68 @@
-"""The progress of resends that each take the dead letters of one group, or of all."""
+"""The progress of resends that each take some dead letters of one group, all of a group, or all."""
 
 import random
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection
+from nebula.records.letters import failure_of
 from nebula.records.resends import ResendProgress
 
 TIER = "quick"
 
+SELECTIONS = (
+    *(JobSelection(error=text) for text in ("HTTP", "404", "=é ~@1")),
+    *(JobSelection.parse(ids, None) for ids in (["t-0@1"], ["t-0@1", "t-0@2"])),
+)
+
+
+def headers(group, offset, error):
+    facts = {"topic": "t", "partition": 0, "offset": offset, "group": group, "error": error}
+    return [(f"dead.{name}", str(fact).encode()) for name, fact in facts.items()]
+
 
 class ProgressTests(SynchronousTestCase):
-    def resend(self, group, limit=None):
+    def resend(self, group, limit=None, jobs=ALL_JOBS):
         """Send the selected letters; with `limit`, the resend is interrupted after so many."""
-        progress = ResendProgress(*self.commit, group)
-        unread = list(enumerate(self.groups))[progress.start :]
-        selected = [
-            at for at, name in unread if progress.select(at, [("dead.topic", b"t"), ("dead.group", name.encode())])
-        ]
+
+        def is_wanted(name, offset, error):
+            return group in (None, name) and jobs.has(JobId("t", 0, offset), error)
+
+        progress = ResendProgress(*self.commit, group, jobs)
+        unread = list(enumerate(self.letters))[progress.start :]
+        selected = [at for at, letter in unread if progress.select(at, headers(*letter))]
         sent = selected[:limit]
-        self.commit = progress.to_commit(len(self.groups) if sent == selected else sent[-1] + 1)
-        self.assertEqual(sent, [at for at in self.left() if group in (None, self.groups[at])][:limit])
+        self.commit = progress.to_commit(len(self.letters) if sent == selected else sent[-1] + 1)
+        self.assertEqual(sent, [at for at in self.left() if is_wanted(*self.letters[at])][:limit])
         self.sent.update(sent)
 
     def left(self):
-        return [at for at in range(len(self.groups)) if at not in self.sent]
+        return [at for at in range(len(self.letters)) if at not in self.sent]
 
     def test_each_letter_once_in_any_order_of_resends(self):
-        """If this failed, a resend for one group would skip or repeat letters of another, or their count be wrong."""
+        """If this failed, a resend of some letters would skip or repeat others, or their count be wrong."""
+        columns = ("a", "b", ""), range(4), ("HTTP 404", "HTTP 503", "é ~@1")
         for dice in map(random.Random, range(100)):
-            self.groups, self.sent, self.commit = [], set(), (0, "")
+            self.letters, self.sent, self.commit = [], set(), (0, "")
             for _ in range(12):
-                self.groups += dice.choices(("a", "b", ""), k=dice.randrange(5))
+                self.letters += [tuple(map(dice.choice, columns)) for _ in range(dice.randrange(5))]
+                self.resend(dice.choice("ab"), dice.choice((1, 2, None)), dice.choice(SELECTIONS))
                 self.resend(dice.choice(("a", "b", "", None)), dice.choice((1, 2, None)))
                 progress = ResendProgress(*self.commit)
-                later = range(progress.start, len(self.groups))
-                self.assertEqual([at for at in later if not progress.was_resent(at, self.groups[at])], self.left())
+                later = [(at, headers(*self.letters[at])) for at in range(progress.start, len(self.letters))]
+                left = [at for at, each in later if not progress.was_resent(at, failure_of(each), each)]
+                self.assertEqual(left, self.left())
             self.resend(None)
-            self.assertEqual(self.commit, (len(self.groups), ""))
+            self.assertEqual(self.commit, (len(self.letters), ""))
+
+    def test_the_metadata_is_bounded(self):
+        """If this failed, letters would be sent whose progress cannot be committed, and so be sent again."""
+        self.letters, self.sent, self.commit = [("a", offset, "") for offset in range(301)], set(), (0, "")
+        first, last = (JobSelection.parse([f"t-0@{at + n}" for n in range(100)], None) for at in (1, 101))
+        self.assertTrue(ResendProgress(*self.commit, "a", first).has_space)
+        self.resend("a", None, first)
+        self.assertEqual(
+            [ResendProgress(*self.commit, "a", each).has_space for each in (last, ALL_JOBS)], [False, True]
+        )
+        self.resend("a")
+        self.assertEqual(self.commit, (301, ""))

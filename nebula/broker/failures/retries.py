@@ -13,7 +13,8 @@ from nebula.broker.failures.calls import CALL_S, count_committed_retries
 from nebula.broker.failures.measurement import MAX_WAIT_S, Measurement
 from nebula.broker.process.clock import with_timeout
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.schedules.calls import get_schedule_status
+from nebula.broker.schedules.calls import count_retry_errors, get_schedule_status
+from nebula.broker.schedules.types import RetryCount
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.offsets import OffsetsOwner
 from nebula.cluster.groups.share import ShareGroup
@@ -42,6 +43,18 @@ class WaitingRetries:
             return (await with_timeout(self._turns.clock, CALL_S, asked))["pending"]
         except (NebulaError, TimeoutError):
             return None
+
+    async def errors(self, group: str) -> list[RetryCount]:
+        """A queue's stored retries by topic and error; empty if they are unknown. Any node can ask."""
+        topics = self._cluster.state.topics
+        topic = topics.retries_of(group) and topics.schedules_of(retry_topic(group))
+        if topic is None:
+            return []
+        asked = self._cluster.ask_leader(topic.partitions[0].group, count_retry_errors, topic.name)
+        try:
+            return await with_timeout(self._turns.clock, CALL_S, asked)
+        except (NebulaError, TimeoutError):
+            return []
 
     async def committed(self, group: str) -> int | None:
         """The retries that a consumer group has committed; None if they are unknown. Any node can ask."""

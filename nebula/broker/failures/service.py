@@ -60,6 +60,7 @@ class FailureCounts(NodeService):
         self._letters = LedLetters(cluster, replicas, groups, calls, jobs, turns)
         self._retries = WaitingRetries(cluster, groups, lag, turns)
         self.scheduled_retries = self._retries.scheduled
+        self.retry_errors = self._retries.errors
         self.committed_retries = self._retries.committed
 
     def serve_peers(self) -> None:

@@ -368,7 +368,7 @@ CALLS: dict[int, Call] = {
         Call("AddOffsetsToTxn", TransactionApi.add_offsets_to_txn, TRAFFIC, (PRODUCER, *MEMBER)),
         Call("EndTxn", TransactionApi.end_txn, TRAFFIC, (PRODUCER,)),
         Call(
-            "TxnOffsetCommit", OffsetApi.txn_offset_commit, TRAFFIC,
+            "TxnOffsetCommit", OffsetApi.txn_offset_commit, changed_positions,
             (replace(PRODUCER, refuse=IN_ROWS), WholeRequest(READ, GROUP, "group_id", IN_ROWS), EachRow(READ, TOPIC)),
             OFFSETS,
         ),
@@ -445,6 +445,8 @@ class Calls:
             if isinstance(call.changes, Unaudited) or body.get("validate_only"):
                 return outcome
             if call.kafka_name == "OffsetCommit" and not self._offset_resets.is_reset(body, caller):
+                return outcome
+            if call.kafka_name == "TxnOffsetCommit" and not self._offset_resets.is_resend(body, caller):
                 return outcome
             return outcome.addCallback(audited, call.changes, body)  # handlers that make changes are coroutines
 

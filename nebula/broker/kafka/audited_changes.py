@@ -15,6 +15,7 @@ from nebula.broker.kafka.auth.audit import Audit
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.rows import Rows
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.records.letters import resend_group
 from nebula.wire import errors
 
 Change = tuple[str, int]
@@ -172,3 +173,7 @@ class OffsetResets:
             last.clear()
         before, last[body["group_id"]] = last.get(body["group_id"], -math.inf), now
         return now - before >= self.SERIES_S
+
+    def is_resend(self, body: Any, caller: Caller) -> bool:
+        """Whether a transaction's commit is the first of a resend of dead letters."""
+        return body["group_id"].endswith(resend_group("")) and self.is_reset(body, caller)

@@ -14,7 +14,15 @@ from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.services.operations import AdminOperation, AdminOrder, AdminReport, OrderRequest, ReportRequest
+from nebula.broker.services.operations import (
+    AdminOperation,
+    AdminOrder,
+    AdminReport,
+    LaterOutcome,
+    OrderRequest,
+    OrderResult,
+    ReportRequest,
+)
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.model import NebulaError
 
@@ -43,10 +51,13 @@ class AdminOperations:
         result = report.build(ReportRequest(argument, reader))
         return await result if isawaitable(result) else result
 
-    async def order(self, name: str, value: str, caller: Caller) -> None:
+    async def order(self, name: str, value: str, caller: Caller) -> OrderResult | None:
         """Execute an order, and audit its outcome. :raises NebulaError: it is refused, or has failed."""
-        self._authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         order, argument = _find(self.orders, name)
+        if order.is_for_group:
+            self._authorizer.require(caller, Operation.ALTER_CONFIGS, Resource.GROUP, argument)
+        else:
+            self._authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         subjects: Sequence[str] = ()
         try:
             parsed = order.parse(OrderRequest(argument, value, caller))
@@ -57,10 +68,12 @@ class AdminOperations:
         except NebulaError as error:
             self._authorizer.audit.changed(caller, order.audit_name, subjects, str(error) or error.code)
             raise
-        if later is None:
+        if not isinstance(later, LaterOutcome):
             self._authorizer.audit.changed(caller, order.audit_name, subjects)
-        elif later.outcome is not None:
+            return later
+        if later.outcome is not None:
             Deferred.fromCoroutine(self._audit_later(caller, order.audit_name, subjects, later.outcome))
+        return None
 
     async def _audit_later(self, caller: Caller, what: str, subjects: Sequence[str], outcome: Awaitable[None]) -> None:
         refused = ""

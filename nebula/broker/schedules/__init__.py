@@ -22,6 +22,7 @@ Rules:
 3. Nothing is delivered from or to a topic that is a mirror or is being restored,
    nor afterwards until the two copies are reconciled.
 4. A record that the target refuses stays pending. It is retried apart from the others.
+5. The retries of a paused queue stay pending, so that an operator can still count and discard them.
 
 - `service`: the schedule topics that this node leads; reports, metrics and health problems. Begin here.
 - `scheduler`: the loop of one schedule topic.

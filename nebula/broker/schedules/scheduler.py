@@ -39,6 +39,7 @@ from nebula.records.schedules import (
     timing_of,
 )
 from nebula.storage import CorruptLog
+from nebula.wire.queue_restrictions import QueueRestrictions
 
 MAX_BYTES = 1 << 20
 """The size of one delivery, each of whose steps takes one reactor turn."""
@@ -49,6 +50,8 @@ INTERVAL_S = 0.025
 Each costs several commits, whatever its size."""
 RETRY_S = 1.0
 """Seconds between attempts to deliver refused records, and between looks at the wall clock, which may jump."""
+PAUSED_S = 0.25
+"""Seconds between two checks of whether a queue is still paused."""
 AFTER_ERROR_S = 0.1
 STATUS_WAIT_S = 4.0
 """How long a status waits for the loop, which reads no records while it waits for a coordinator.
@@ -175,6 +178,8 @@ class Scheduler:
         if self._pause_reason() or self._target_refusal() or target is None:
             return await (self._turns.next() if has_more else self._idle(RETRY_S))
         producer = await self._producer.ready()  # it aborts what an earlier leader, or a failure, has left open
+        if self._queue_pause():
+            return await (self._turns.next() if has_more else self._idle(PAUSED_S))
         is_retry = self.index.has_refused and began >= self._retry_at
         if len(self.index.recurrences.states) > MAX_OCCURRENCES:
             self._size = min(self._size, MAX_OCCURRENCES)
@@ -212,6 +217,14 @@ class Scheduler:
             return "the cluster's level is too low: run `nebula upgrade`"
         is_closed = topic.copies_offsets or topic.configs.get(FENCED) == "true"
         return f"{self.name} {Admission.of(topic.configs).refusal}" if is_closed else ""
+
+    def _queue_pause(self) -> str:
+        """Why the schedules wait, if they are the retries of a paused queue (rule 5); otherwise empty."""
+        target = self._cluster.topic(self.target)
+        if target is None or (owner := target.retries) is None or self._unreconciled():
+            return ""
+        configs = self._cluster.state.group_configs.get(owner.group, {})
+        return "its queue is paused" if QueueRestrictions.of(configs, self._clock.wall_ms()).paused else ""
 
     def _unreconciled(self) -> str:
         """The advice for a copy that has not been compared with its target yet (rule 3); empty for any other topic."""
@@ -394,7 +407,7 @@ class Scheduler:
     def status(self) -> ScheduleStatus:
         if not self.loaded:
             return unknown_status(self.target, "loading", self._error)
-        paused, problem = self._pause_reason(), self._problem()
+        paused, problem = self._pause_reason() or self._queue_pause(), self._problem()
         due_ms = next(map(due_of, self.first_entries(1)), None)
         return {
             "topic": self.target,
@@ -412,7 +425,8 @@ class Scheduler:
         if self._sleep is None or not self.loaded or self._reader.position < self.replica.high_watermark:
             return False
         next_ms = self.index.next_due_ms
-        return next_ms is None or next_ms > due_ms or bool(self._pause_reason() or self._target_refusal())
+        hindrance = self._pause_reason() or self._target_refusal() or self._queue_pause()
+        return next_ms is None or next_ms > due_ms or bool(hindrance)
 
     def first_entries(self, count: int) -> list[Entry]:
         return sorted([*filter(self.index.is_current, self._taken), *self.index.first(count)])[:count]

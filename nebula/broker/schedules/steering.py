@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from twisted.internet.defer import DeferredLock
 
@@ -25,7 +25,7 @@ from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.schedules.batching import PlainRow
 from nebula.broker.schedules.calls import steer_retries
-from nebula.broker.schedules.index import SLICE, Entry, due_of, label_of, offset_of
+from nebula.broker.schedules.index import OFFSET_SHIFT, SLICE, Entry, due_of, label_of, offset_of
 from nebula.broker.schedules.log_reader import size_of
 from nebula.broker.schedules.scheduler import INTERVAL_S, Scheduler
 from nebula.broker.schedules.types import RetryAction, RetryCount, SteeringStep
@@ -38,6 +38,7 @@ from nebula.records.retries import RetryState, brought_forward, retry_topic
 from nebula.records.schedules import Schedule
 from nebula.storage import CorruptLog
 
+T = TypeVar("T")
 STEP_RETRIES, STEP_S = 20_000, 2.0
 """The limits of one step, which must end within a call between nodes."""
 BATCH_RETRIES, BATCH_BYTES = 100, 128 << 10
@@ -69,23 +70,25 @@ class RetrySteering:
         await self._wait_for_index(self._replica.high_watermark)
         return self._index.labels.counts(self._index.pending)
 
-    async def page(self, selection: JobSelection, start: Entry, count: int) -> AsyncIterator[WaitingRetry | Entry]:
-        """The selected retries that are due first from `start` on, in the order of the log. They can be more or fewer
-        than `count`. The last item is the start of the next page, if there is one."""
+    async def page(
+        self, selection: JobSelection, start: int, count: int, convert: Callable[[WaitingRetry], T]
+    ) -> tuple[list[T], int | None]:
+        """Up to `count` selected retries by their due times, and the start of the next page.
+        A start is an entry's due time and offset, which are the same at every leader."""
         await self._wait_for_index(self._replica.high_watermark)
-        labels = self._index.labels
+        labels, first, size = self._index.labels, start << OFFSET_SHIFT, count
         is_candidate = labels.filter(selection)
         if selection != ALL_JOBS and labels.count(selection, self._index.pending) is None:
-            count = max(count, SEARCHED_RETRIES)
+            size = max(count, SEARCHED_RETRIES)
         if selection == ALL_JOBS and not start:
-            entries = self._scheduler.first_entries(count + 1)
+            entries = self._scheduler.first_entries(size + 1)
         else:
-            entries = await self._smallest(count + 1, lambda each: each >= start and is_candidate(label_of(each)))
-        async for _offset, retry in self._read(sorted(entries[:count], key=offset_of), selection):
-            if retry is not None:
-                yield retry
-        if len(entries) > count:
-            yield entries[count]
+            entries = await self._smallest(size + 1, lambda each: each >= first and is_candidate(label_of(each)))
+        read = self._read(sorted(entries[:size], key=offset_of), selection)
+        found = {retry.entry: convert(retry) async for _offset, retry in read if retry is not None}
+        selected = sorted(found)
+        following = [*selected[count:], *entries[size:]]
+        return [found[each] for each in selected[:count]], following[0] >> OFFSET_SHIFT if following else None
 
     async def step(self, action: RetryAction, selection: JobSelection, start: Offset, end: Offset) -> SteeringStep:
         """Apply an action to the first selected retries in the log from `start` to before `end`.

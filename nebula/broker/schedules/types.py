@@ -24,8 +24,8 @@ class ScheduleStatus(TypedDict):
     topic: Annotated[str, "the topic that the records are for"]
     state: Annotated[
         Literal["running", "failing", "paused", "loading", "unavailable"],
-        "`paused`: the schedule topic is a mirror or is being restored; `loading`: a new leader reads it; "
-        "`unavailable`: it has no leader",
+        "`paused`: the schedule topic is a mirror, is being restored, or has the retries of a paused queue; "
+        "`loading`: a new leader reads it; `unavailable`: it has no leader",
     ]
     pending: Annotated[int | None, "the number of schedules that are neither delivered nor cancelled"]
     due: Annotated[int | None, "the number of pending schedules whose time has come"]

@@ -61,9 +61,15 @@ class LaterOutcome(NamedTuple):
     """Ends when the change is made, or raises why it is not. None if an earlier order already waits for it."""
 
 
+class OrderResult(NamedTuple):
+    """A JSON value for the client, which gets it in the place of the error message."""
+
+    value: object
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdminOrder(Generic[T]):
-    """All orders need ALTER on the cluster."""
+    """An order needs ALTER on the cluster, unless it is for a group."""
 
     name: str
     audit_name: str
@@ -71,10 +77,12 @@ class AdminOrder(Generic[T]):
     """:raises NebulaError: the request is malformed."""
     subjects: Callable[[T], Sequence[str]]
     """The names for the audit log, which must have no secret."""
-    run: Callable[[T], Awaitable[LaterOutcome | None]]
+    run: Callable[[T], Awaitable[LaterOutcome | OrderResult | None]]
     """:raises NebulaError: the change is refused, or has failed."""
     since: Level = FIRST
     """The level that the cluster must have finalized."""
+    is_for_group: bool = False
+    """Whether its argument is a group, on which it needs ALTER_CONFIGS instead."""
 
 
 AdminOperation = AdminReport | AdminOrder[Any]

@@ -42,7 +42,7 @@ def failure_findings(client: NebulaClient, node: int | None) -> Iterator[Finding
             yield Finding("warn", "dead_letters", None, text, errors + _resend_advice(group, row))
         if row["waiting_retries"]:
             text = f"{subject} {format_count(row['waiting_retries'], 'job')} waiting for a retry."
-            yield Finding("warn", "retries", None, text, "The logs of its workers have the errors.")
+            yield Finding("warn", "retries", None, text, f"`nebula job list {quote(group)}` lists them.")
     for each in report.get("expiring", ()):
         text = f"The topic {each['topic']} deletes dead letters after {format_duration(each['retention_ms'] / 1000)}."
         todo = f"To keep them, run `nebula topic alter {each['topic']} -c retention.ms=-1`."
@@ -57,17 +57,26 @@ def describe_failures(group: str, failures: GroupFailures) -> Iterator[str]:
     """The lines of `nebula explain` for the field `failures` of a group's report."""
     if failures["waiting_retries"]:
         yield f"It has {format_count(failures['waiting_retries'], 'job')} waiting for a retry."
+        if retries := failures.get("retry_errors"):
+            rows = [(row["jobs"], row["filter"] and row["error"]) for row in retries]
+            yield from _error_lines(rows, failures["waiting_retries"])
+            yield f"`nebula job list {quote(group)}` lists them, and `nebula job retry` runs them now."
     if failures["dead_letters"]:
         yield f"It has {_letters(failures, failures['uncounted'])}."
-        errors = failures["errors"][:LISTED_ERRORS]
-        width = len(f"{errors[0]['letters']:,}") if errors else 0
-        for row in errors:
-            yield f"  {row['letters']:{width},}  {verbatim(row['error'] or '') if row['pattern'] else 'other errors'}"
-        if errors and (rest := failures["dead_letters"] - sum(row["letters"] for row in errors)):
-            yield f"  and {rest:,} more"
+        rows = [(row["letters"], row["pattern"] and row["error"]) for row in failures["errors"]]
+        yield from _error_lines(rows, failures["dead_letters"])
         yield _resend_advice(group, failures)
     elif failures["uncounted"]:
         yield f"It may have dead letters: {_uncounted(failures['uncounted'])}."
+
+
+def _error_lines(rows: list[tuple[int, str]], total: int) -> Iterator[str]:
+    """The first of some counts with their errors. An empty error stands for all others."""
+    listed = rows[:LISTED_ERRORS]
+    for count, error in listed:
+        yield f"  {count:{len(f'{listed[0][0]:,}')},}  {verbatim(error) if error else 'other errors'}"
+    if listed and (rest := total - sum(count for count, _error in listed)) > 0:
+        yield f"  and {rest:,} more"
 
 
 def _letters(row: FailureNumbers, uncounted: int) -> str:

@@ -268,7 +268,8 @@ class HandlerPool:
     async def _set_aside(self, job: FetchedJob[Any], error: Exception) -> None:
         """Make a job a dead letter. It is finished only after `on_dead_letter`, so a crash does not skip that."""
         source, record = self._source, job.message
-        if not await self._published(self._options.route.letter(record, error, source.group), record.topic):
+        letter = self._options.route.letter(record, error, source.group, record.attempt)
+        if not await self._published(letter, record.topic):
             source.settle(job, JobOutcome.RETURNED)
             return
         try:

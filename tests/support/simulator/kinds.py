@@ -8,6 +8,7 @@ from typing import Any
 from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
+from tests.support.simulator.cluster.job_steering import SteeredWorld
 from tests.support.simulator.cluster.jobs import (
     CeleryWorker,
     EarlyCeleryWorker,
@@ -109,6 +110,10 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
     "resets of waiting retries": RetryResetWorld,
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
+    "paused and limited jobs": lambda seed: LimitedWorld(
+        seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
+    ),
+    "steered jobs": SteeredWorld,
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "short jobs": ShortJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),

@@ -8,7 +8,7 @@ it handles the paths that `nebula.broker.http.console.responses` describes, and 
 - `cluster`, `raft`, `topics`, `groups`, `transactions`, `permissions`: the handlers of the paths.
 - `search`, `partition_search`: record search. `console_users`: authentication and authorization.
 - `queues`: the jobs of share groups. `tiers`: the state of tiered storage. `schedules`: scheduled records.
-- `failures`: the dead letters and waiting retries of groups.
+- `failures`: the dead letters and waiting retries of groups. `jobs`: lists and steers single jobs.
 - `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
 - `internal_calls`: the Kafka requests that they make.
 - `chaos`, `injected_faults`: fault injection in development clusters.

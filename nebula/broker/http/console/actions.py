@@ -13,6 +13,7 @@ from nebula.broker.http.console.acl_actions import Granter
 from nebula.broker.http.console.chaos import Chaos
 from nebula.broker.http.console.groups import GroupDetails
 from nebula.broker.http.console.internal_calls import TIMEOUT_MS, InternalCalls, offsets_of
+from nebula.broker.http.console.jobs.actions import JobActions
 from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.access import UsedRuleRow
@@ -27,14 +28,16 @@ from nebula.cluster.config_deletions import deletion_warning, lowered_limits
 from nebula.cluster.config_units import plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.cluster.topics import Topic
-from nebula.errors.words import format_count
+from nebula.errors.words import format_count, format_duration
 from nebula.levels import CONSOLE_POSITIONS, CURRENT_LAG
 from nebula.model import Offset
 from nebula.records.group_resets import PartitionReset, plan_commit_reset, plan_share_reset
+from nebula.wire.queue_restrictions import RESUME_CHANGES, pause_changes
 
 TOPICS, GROUPS = 2, 32
 """Kafka's numbers for the resources that have configs."""
 MAX_COUNTED_PARTITIONS = 200
+MAX_PAUSE_S = 365 * 86_400
 SHOWN = 500
 """The maximum number of changes listed in one response."""
 PARAMETERS: Mapping[str, Collection[str]] = {
@@ -44,6 +47,8 @@ PARAMETERS: Mapping[str, Collection[str]] = {
     "group-reset": ("group", "topic", "to", "partition"), "group-configure": ("group", "configs"),
     "group-delete": ("group",), "node-yield": ("node",), "node-drain": ("node", "fewer"), "node-remove": ("node",),
     "chaos": ("do", "node", "other", "seconds"), "right-add": UsedRuleRow.__required_keys__,
+    "group-pause": ("group", "seconds"), "group-resume": ("group",),
+    **dict.fromkeys(("job-retry", "job-discard", "job-resend"), ("group", "jobs", "error", "all")),
     "right-remove": UsedRuleRow.__required_keys__,
 }  # fmt: skip
 """The parameters of each action, besides `preview`. A misspelt one is refused,
@@ -65,6 +70,7 @@ class Actions:
     _snapshot: ClusterSnapshot
     _internal_calls: InternalCalls
     _records: RecordActions
+    _jobs: JobActions
     _group_details: GroupDetails
     _aborter: TransactionAborter
     _span: AskSpan
@@ -84,6 +90,9 @@ class Actions:
             "group-reset": self._reset,
             "group-configure": self._configure_group,
             "group-delete": self._delete_group,
+            "group-pause": self._pause,
+            "group-resume": self._resume,
+            **self._jobs.by_name(),
             "node-yield": self._mover.give_up,
             "node-drain": self._mover.drain,
             "node-remove": self._mover.remove,
@@ -198,6 +207,31 @@ class Actions:
         if doing:
             await self._alter_configs(GROUPS, group, configs, reader, doing)
         return _configured("group", group, configs, before, after, doing)
+
+    async def _pause(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        group, seconds = await self._queue_name(body, reader), whole(body, "seconds", -1, MAX_PAUSE_S)
+        if not seconds:
+            raise BadRequest("seconds is 0.", "Leave it out to pause the queue until it is resumed.")
+        until_ms = None if seconds < 0 else self._group_details.wall_ms() + 1000 * seconds
+        await self._alter_configs(GROUPS, group, pause_changes(until_ms), reader, doing)
+        duration = "until it is resumed" if seconds < 0 else f"for {format_duration(seconds)}"
+        command = shlex.join(["nebula", "group", "pause", group, *(() if seconds < 0 else ("--for", f"{seconds}s"))])
+        verb = "was" if doing else "would be"
+        return ActionOutcome(f"{group} {verb} paused {duration}. Running jobs finish.", command)
+
+    async def _resume(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+        group = await self._queue_name(body, reader)
+        await self._alter_configs(GROUPS, group, RESUME_CHANGES, reader, doing)
+        command = shlex.join(["nebula", "group", "resume", group])
+        return ActionOutcome(f"{group} {'was' if doing else 'would be'} resumed.", command)
+
+    async def _queue_name(self, body: ActionBody, reader: Caller) -> str:
+        """:raises BadRequest: the parameter `group` names no queue whose configs the user may change."""
+        group = text(body, "group")
+        self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
+        if (found := await self._internal_calls.group(group)) is None or found.get("protocol") != "share":
+            raise BadRequest(f"There is no queue {group!r}.", "Only a share group can be paused.", 404)
+        return group
 
     async def _delete_group(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         group = text(body, "group")

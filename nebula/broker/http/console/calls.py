@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, Literal, NamedTuple, TypedDict
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.http.console.event_archive import ArchivedPeriod
 from nebula.broker.http.console.partition_search import NotHere, SearchedPiece
+from nebula.broker.http.console.responses.jobs import JobRow
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import FOURTH, QUEUE_REPORTS, SECOND, SEVENTH, TIERS
-from nebula.model import Offset
+from nebula.levels import FOURTH, JOB_STEERING, QUEUE_REPORTS, SECOND, SEVENTH, TIERS
+from nebula.model import NotLeading, Offset
+from nebula.records.job_selection import JobSelection, ListedState
 from nebula.storage import CorruptLog, NotLocal
 
 PAGE_S = 2.0
@@ -27,6 +29,26 @@ class JobCounts(NamedTuple):
     running: int
     delayed: int
     next_due_s: float | None
+
+
+class JobQuery(NamedTuple):
+    """The jobs of a list."""
+
+    group: str
+    jobs: JobSelection
+    form: Literal["short", "decoded", "raw"]
+    """The form of their records; `short` leaves them out."""
+
+
+class JobPart(NamedTuple):
+    """The jobs of one state in one partition."""
+
+    state: ListedState
+    topic: str
+    topic_id: str
+    partition: int
+    commit: tuple[Offset, str] | None
+    """The offset and metadata of a consumer group or, for dead letters, of their resends."""
 
 
 class LocalTransactions(TypedDict):
@@ -78,6 +100,11 @@ def count_jobs(group: str, topic: str, topic_id: str, partitions: list[int], /) 
 @peer_call("queue_limits", READ_ONLY, since=SEVENTH, timeout_s=PAGE_S)
 def describe_queue_limits(group: str, /) -> list[str]:
     """The limits that hold back a share group's jobs in the partitions that the receiver leads."""
+
+
+@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_STEERING)
+def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
+    """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
 
 
 @peer_call("errand", LEADER_TERM, BadRequest, since=SECOND)

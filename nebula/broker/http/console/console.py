@@ -42,6 +42,9 @@ from nebula.broker.http.console.event_archive import ArchivedPeriod
 from nebula.broker.http.console.failures import FailureHandlers
 from nebula.broker.http.console.groups import GroupDetails, GroupHandlers
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
+from nebula.broker.http.console.jobs.actions import JobActions
+from nebula.broker.http.console.jobs.listing import JobLister
+from nebula.broker.http.console.jobs.operations import job_operations
 from nebula.broker.http.console.merged_events import MergedEvents
 from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.partition_search import RAW, PartitionSearcher, RecordFilter, SearchedPiece
@@ -55,13 +58,14 @@ from nebula.broker.http.console.responses.cluster import (
     ReaderResponse,
 )
 from nebula.broker.http.console.responses.events import ErrorText, WatchedResponse
-from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse
+from nebula.broker.http.console.responses.groups import GroupResponse, GroupsResponse, QueuesResponse
+from nebula.broker.http.console.responses.jobs import JobsResponse
 from nebula.broker.http.console.responses.lists import ResponseTime
 from nebula.broker.http.console.responses.mirrors import MirroredPartitionRow, MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
 from nebula.broker.http.console.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
 from nebula.broker.http.console.responses.records import SearchLine
-from nebula.broker.http.console.responses.topics import TopicResponse
+from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.http.console.search import Search, asked
 from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, not_caught_up, number, one, patch, table
@@ -137,8 +141,7 @@ class Console(NodeService):
         :param past: returns this node's archive for a period."""
         self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, authorizer
         self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
-        self._tell = tell
-        self._chaos = chaos
+        self._tell, self._chaos, self._failures = tell, chaos, failures
         self._calls = calls = links.peer_calls
         self._searcher = searcher
         self._readers = readers
@@ -149,8 +152,9 @@ class Console(NodeService):
         self._events = events = MergedEvents()
         self._snapshot = ClusterSnapshot(cluster.me.node, lambda: cluster.state, self._clock.seconds, cluster.is_there)
         permissions = AclHandlers(self._snapshot, authorizer, self._clock, lambda node: calls.ask(node, list_used_acls))
-        group_details = GroupDetails(cluster, settings, calls)
+        group_details = GroupDetails(cluster, settings, calls, wall_ms)
         tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
+        internal_calls = InternalCalls(cluster, self._clock, kafka)
         self._answers = PathHandlers(
             snapshot=self._snapshot,
             events=events,
@@ -168,14 +172,14 @@ class Console(NodeService):
             mirror_statuses=mirror_statuses,
             schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
             failures=FailureHandlers(failures, authorizer, settings.console_values),
+            jobs=JobLister(cluster, internal_calls, authorizer, self._clock, settings.console_values),
         )
         self._followers = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
         self._searches = 0
-        internal_calls = InternalCalls(cluster, self._clock, kafka)
         run_console_request.serve(calls, internal_calls.here)
         transfer_leaderships.serve(calls, hand_over)
-        self._actions = self._make_actions(internal_calls, publisher, group_details)
+        self._actions, self._jobs = self._make_actions(internal_calls, publisher, group_details)
 
     async def _update_streams(self) -> bool:
         await self._events.settle_in_slices(self._turns.next)
@@ -192,7 +196,7 @@ class Console(NodeService):
 
     def _make_actions(
         self, calls: InternalCalls, publisher: InProcessPublisher, group_details: GroupDetails
-    ) -> Actions:
+    ) -> tuple[Actions, JobActions]:
         snapshot = self._snapshot
         check = self._readers.check
 
@@ -204,10 +208,21 @@ class Console(NodeService):
 
             return with_retries(self._clock, attempt)
 
-        return Actions(
+        records = RecordActions(snapshot, publisher, read, calls, check)
+        jobs = JobActions(
+            cluster=self._cluster,
+            calls=calls,
+            records=records,
+            failures=self._failures,
+            check=check,
+            audit=self._authorizer.audit,
+            clock=self._clock,
+        )
+        actions = Actions(
             snapshot=snapshot,
             internal_calls=calls,
-            records=RecordActions(snapshot, publisher, read, calls, check),
+            records=records,
+            jobs=jobs,
             group_details=group_details,
             aborter=TransactionAborter(
                 snapshot, calls, lambda node: self._calls.ask(node, list_open_transactions), check
@@ -218,6 +233,7 @@ class Console(NodeService):
             check=check,
             chaos=self._chaos,
         )
+        return actions, jobs
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
         return with_retries(self._clock, lambda: self._calls.ask(name, transfer_leaderships))
@@ -377,6 +393,7 @@ class Console(NodeService):
     def operations(self) -> Iterator[AdminOperation]:
         """Every path below /api is also a report."""
         yield AdminReport("", ReportAcl.BY_CONTENT, lambda request: self.report(*request))
+        yield from job_operations(self.report, self._jobs)
 
     def stopping(self) -> None:
         """Ask the other nodes no more."""
@@ -409,9 +426,10 @@ class PathHandlers:
         mirror_statuses: MirrorStatuses,
         schedules: ScheduleHandlers,
         failures: FailureHandlers,
+        jobs: JobLister,
     ) -> None:
         """`permissions_of` returns a reader's permissions, and `me` also the details of the connection."""
-        self._snapshot, self._events = snapshot, events
+        self._snapshot, self._events, self._jobs, self._turns = snapshot, events, jobs, turns
         self._permissions_of, self._readers = permissions_of, readers
         self._identity, self._wall_ms, self._failures = identity, wall_ms, failures
         calls = links.peer_calls
@@ -422,7 +440,6 @@ class PathHandlers:
         )
         health = ClusterAssessment(snapshot, links, events.gone)
         self._cluster = ClusterHandlers(snapshot, health)
-        self._turns = turns
         pace = partial(Pace, turns)
         self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
         history, raft = HistoryHandlers(snapshot, calls, time.time), RaftHandlers(snapshot)
@@ -433,15 +450,14 @@ class PathHandlers:
             "nodes": lambda _query, _reader: self._cluster.nodes(),
             "map": lambda query, _reader: raft.map(query, pace()),
             "raft": lambda query, _reader: raft.rows(query),
-            "topics": lambda query, reader: self._topics.rows(
-                query, lambda name: readers.sees(reader, Resource.TOPIC, name), pace()
-            ),
+            "topics": self._topic_rows,
             "tiers": lambda query, _reader: tiers.rows(query, pace()),
             "schedules": schedules.rows,
             "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
             "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
             "groups": lambda query, reader: self._group_rows(query, reader, pace()),
             "failures": failures.rows,
+            "queues": self._queue_notices,
             "transactions": lambda query, reader: transactions(
                 snapshot,
                 lambda node: calls.ask(node, list_open_transactions),
@@ -467,6 +483,7 @@ class PathHandlers:
             "schedules": schedules.one,
             "tiers": lambda name, _query, _reader: tiers.one(name),
             "groups": self._group,
+            "jobs": self._job_page,
         }
 
     async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
@@ -488,6 +505,9 @@ class PathHandlers:
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
         return {**now, **answer}
 
+    async def _topic_rows(self, query: Query, reader: Caller) -> TopicsResponse:
+        return await self._topics.rows(query, partial(self._readers.sees, reader, Resource.TOPIC), Pace(self._turns))
+
     async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
         response = await self._topics.one(name)
@@ -504,11 +524,19 @@ class PathHandlers:
         seen = partial(self._readers.sees, reader, Resource.GROUP)
         return await self._groups.rows(query, seen, pace, await self._failures.letters_by_group())
 
+    async def _queue_notices(self, query: Query, reader: Caller) -> QueuesResponse:
+        seen = partial(self._readers.sees, reader, Resource.GROUP)
+        letters, retries = await self._failures.letters_by_group(), await self._failures.retries_by_group()
+        return await self._groups.notices(query, seen, Pace(self._turns), letters, retries)
+
     async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
         is_current = one(query, "current") == "1"
         response = await self._groups.one(name, is_current)
         await self._failures.add_to(response, reader, is_current)
         return response
+
+    async def _job_page(self, name: str, query: Query, reader: Caller) -> JobsResponse:
+        return await self._jobs.page(await self._group(name, query, reader), query, reader)
 
     def _overview(self, reader: Caller) -> ClusterResponse:
         snapshot = self._snapshot

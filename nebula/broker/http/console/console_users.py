@@ -178,7 +178,7 @@ class ConsoleUsers:
         """
         if len(path) == 2 and path[0] in ("topics", "tiers", "schedules"):
             self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
-        elif len(path) == 2 and path[0] == "groups":
+        elif len(path) == 2 and path[0] in ("groups", "jobs"):
             self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])
         elif path[0] not in ("topics", "groups", "me"):
             self.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)

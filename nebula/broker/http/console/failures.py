@@ -15,6 +15,7 @@ from nebula.broker.http.console.responses.groups import (
     FailureRow,
     FailuresResponse,
     GroupResponse,
+    JobError,
 )
 from nebula.broker.http.console.tables import table
 from nebula.broker.http.source import Query
@@ -23,6 +24,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.topics import Topic
+from nebula.records.job_selection import error_filter
 
 MAX_ERRORS = 20
 """The errors that a group's page lists."""
@@ -42,6 +44,9 @@ class FailureHandlers:
         for each in found.counts:
             sums[each.group] += each.letters
         return lambda group: sums.get(group, None if found.uncounted else 0)
+
+    async def retries_by_group(self) -> dict[str, int | None]:
+        return await self._counts.waiting_retries(ROUND_S)
 
     async def rows(self, query: Query, reader: Caller) -> FailuresResponse:
         """The groups that have dead letters or waiting retries."""
@@ -80,7 +85,17 @@ class FailureHandlers:
             "topics": topics,
             "errors": _errors(each for each in found.counts if self._shows_values and each.topic in readable),
             "waiting_retries": retries,
+            "retry_errors": await self._retry_errors(name, reader) if retries != 0 and self._shows_values else [],
         }
+
+    async def _retry_errors(self, group: str, reader: Caller) -> list[JobError]:
+        rows: dict[str, JobError] = {}
+        for topic, pattern, retries, error in await self._counts.retry_errors(group):
+            if not (topic or error) or self._may(reader, Operation.READ, Resource.TOPIC, topic):
+                wanted = error_filter(pattern, error)
+                row = rows.setdefault(wanted, {"state": "retrying", "error": error, "filter": wanted, "jobs": 0})
+                row["jobs"] += retries
+        return sorted(rows.values(), key=lambda row: (-row["jobs"], row["filter"]))[:MAX_ERRORS]
 
     def _sees(self, reader: Caller, topic: str) -> bool:
         return self._may(reader, Operation.DESCRIBE, Resource.TOPIC, topic)

@@ -21,6 +21,9 @@ from nebula.broker.http.console.responses.groups import (
     ConsumerGroupRow,
     GroupResponse,
     GroupsResponse,
+    QueueNotice,
+    QueuesResponse,
+    RestrictionsRow,
 )
 from nebula.broker.http.console.responses.topics import ConfigRow, TopicReader
 from nebula.broker.http.console.tables import BadRequest, near, table
@@ -34,8 +37,10 @@ from nebula.broker.process.turns import Pace
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.group_configs import GROUPS, in_effect
 from nebula.cluster.groups.records import TOPIC
+from nebula.errors.words import format_count
 from nebula.levels import CURRENT_LAG
 from nebula.model import NebulaError, NodeName
+from nebula.wire.queue_restrictions import QueueRestrictions
 
 DescribeGroup = Callable[
     [NodeName, PeerCall[[str], DetailedGroupReport | None], str], Awaitable[DetailedGroupReport | None]
@@ -46,7 +51,10 @@ DescribeGroup = Callable[
 class GroupDetails:
     """The parts of a group's page that do not come from its coordinator."""
 
-    def __init__(self, cluster: ClusterView, settings: NodeSettings, calls: PeerCalls) -> None:
+    def __init__(
+        self, cluster: ClusterView, settings: NodeSettings, calls: PeerCalls, wall_ms: Callable[[], int]
+    ) -> None:
+        self.wall_ms = wall_ms
         self._cluster = cluster
         self._settings = settings
         self.queue = partial(queue_report, cluster, calls)
@@ -56,9 +64,13 @@ class GroupDetails:
         defaults = {name: definition.default for name, definition in GROUPS.items()}
         return {**defaults, **usual_configs(self._settings), **in_effect(own, self._cluster.state.cluster_configs)}
 
+    def restrictions(self, group: str) -> RestrictionsRow:
+        found = QueueRestrictions.of(self._cluster.state.group_configs.get(group, {}), self.wall_ms())
+        return {"paused": found.paused, "paused_until_ms": found.paused_until_ms, "limits": found.describe_limits()}
+
     def configs(self, group: str, protocol: str) -> list[ConfigRow]:
         own = self._cluster.state.group_configs.get(group, {})
-        prefixes = (f"{protocol}.", "errors.") if protocol == "share" else (f"{protocol}.",)
+        prefixes = (f"{protocol}.", "errors.", "nebula.") if protocol == "share" else (f"{protocol}.",)
         definitions = {name: definition for name, definition in GROUPS.items() if name.startswith(prefixes)}
         return config_rows(definitions, self.in_effect(own), own)
 
@@ -88,6 +100,27 @@ class GroupHandlers:
         ]
         numbers, rows = table(mine, "group", query)
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
+
+    async def notices(
+        self,
+        query: Query,
+        seen: Callable[[str], bool],
+        pace: Pace,
+        letters: Callable[[str], int | None],
+        retries: Mapping[str, int | None],
+    ) -> QueuesResponse:
+        """The groups that the overview names."""
+        found: list[tuple[bool, int, str, str]] = []
+        async for _node, report in pace.through(self._all(), 10):
+            name, is_queue = report["group"], report.get("protocol") == "share"
+            dead, waiting = letters(name) or 0, retries.get(name) or 0
+            unattended = report["lag"] or 0 if is_queue and not report["members"] else 0
+            text = _notice(is_queue and self._details.restrictions(name)["paused"], unattended, waiting, dead)
+            if text and seen(name):
+                found.append((not unattended, -dead - waiting, name, text))
+        rows: list[QueueNotice] = [{"group": name, "text": text} for _, _, name, text in sorted(found)]
+        numbers, page = table(rows, "group", query, by="")
+        return {**numbers, "rows": page}
 
     def incomplete(self) -> str | None:
         """Why the list of groups may be incomplete; None if it is complete."""
@@ -176,8 +209,21 @@ class GroupHandlers:
             "coordinator": coordinator,
             "configs": self._details.configs(name, protocol),
             "queue": await self._details.queue(name, found["partitions"]) if protocol == "share" else None,
+            "restrictions": self._details.restrictions(name) if protocol == "share" else None,
             "failures": None,
         }
+
+
+def _notice(is_paused: bool, unattended: int, retries: int, letters: int) -> str:
+    """The text of a `QueueNotice`; empty if the group needs no attention."""
+    failures = [f"{format_count(retries, 'job')} waiting for a retry"] if retries else []
+    failures += [format_count(letters, "dead letter")] if letters else []
+    sentences = [
+        "is paused." if is_paused else "",
+        f"has {format_count(unattended, 'job')} and no worker." if unattended else "",
+        f"has {' and '.join(failures)}." if failures else "",
+    ]
+    return " It ".join(filter(None, sentences))
 
 
 def _row(coordinator: NodeName, report: GroupReport, dead_letters: int | None) -> ConsumerGroupRow:

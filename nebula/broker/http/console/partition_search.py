@@ -11,7 +11,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Mapping
 from decimal import Decimal, InvalidOperation
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred
 
@@ -24,7 +24,7 @@ from nebula.broker.http.decoders import (
     describe_hidden_bytes,
     installed_decoders,
 )
-from nebula.broker.process.jobs import JobRunner
+from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replicas import Replicas
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
@@ -35,6 +35,7 @@ from nebula.records.tier_objects import AbortedRow
 from nebula.schemas.values import parse_framing
 from nebula.storage import CorruptLog, NotLocal
 
+T = TypeVar("T")
 PART_BYTES = 512 << 10
 """Bytes of a log that are looked through in one piece."""
 STEP_S = 0.002
@@ -42,8 +43,7 @@ STEP_S = 0.002
 MAX_MATCHES = 1000
 """Records that one piece gives. It ends where more would follow."""
 RAW = "raw"
-"""A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64.
-For actions only."""
+"""A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64."""
 
 
 class NotHere(NebulaError):
@@ -150,12 +150,28 @@ class PartitionSearcher:
             raise NotHere(f"{topic}-{partition} cannot be read on this node: {error}") from error
         until = min(high, end) if chunks else high
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
-        done: Deferred[SearchedPiece] = Deferred()
         tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
         row = partial(_row, tp, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
-        job = self._job(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
+        return await self._run(self._job(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked))
 
-        def over(result: SearchedPiece | None, error: BaseException | None) -> None:
+    async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
+        """One record as a search would show it."""
+
+        def job() -> Job[RecordRow]:
+            self._load_decoders()
+            yield
+            return _row(tp, _raw_part if is_raw else partial(self._part, tp.topic, False), record, None)
+
+        return await self._run(job())
+
+    def _load_decoders(self) -> None:
+        if self._decoders is None:
+            self._decoders = installed_decoders()
+
+    async def _run(self, job: Job[T]) -> T:
+        done: Deferred[T] = Deferred()
+
+        def over(result: T | None, error: BaseException | None) -> None:
             if result is not None:
                 done.callback(result)
             else:
@@ -175,8 +191,7 @@ class PartitionSearcher:
         marked: bool,
     ) -> Generator[None, None, SearchedPiece]:
         """Scan the chunks, on the search thread."""
-        if self._decoders is None:
-            self._decoders = installed_decoders()
+        self._load_decoders()
         found: list[RecordRow] = []
         count, nbytes, oldest, began = 0, 0, 1 << 62, time.perf_counter()
         for chunk in chunks:

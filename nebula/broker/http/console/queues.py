@@ -44,7 +44,7 @@ class QueueCounter:
         for partition in partitions[:MAX_PARTITIONS]:
             key = ShareKey(group, topic_id, partition)
             replica = self._replicas.by_name.get(TopicPartition(topic, partition))
-            if replica is None or not replica.serving or (state := await self._state(key, replica)) is None:
+            if replica is None or not replica.serving or (state := await self.state(key, replica)) is None:
                 continue
             rows.append(self._counts(partition, state, replica))
             stored_given_up += sum(
@@ -52,7 +52,7 @@ class QueueCounter:
             )
         return rows, max(stored_given_up, self._shares.given_up(group, topic_id))
 
-    async def _state(self, key: ShareKey, replica: Replica) -> SharePartition | None:
+    async def state(self, key: ShareKey, replica: Replica) -> SharePartition | None:
         """The live state if members are reading, or else the stored one.
         Looking must not keep an idle partition loaded."""
         led = self._shares.known(key)

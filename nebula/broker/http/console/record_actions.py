@@ -24,6 +24,7 @@ from nebula.cluster.access.acls import Filter, Operation, Pattern, Resource
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
 from nebula.model import NebulaError, Offset
+from nebula.records.job_selection import ALL_JOBS, JobSelection
 from nebula.records.letters import (
     MAX_CLOCK_SKEW_MS,
     TopicRule,
@@ -35,7 +36,7 @@ from nebula.records.letters import (
 )
 from nebula.records.lines import BASE64
 from nebula.records.record import HeaderPair
-from nebula.records.resends import ResendProgress
+from nebula.records.resends import TOO_MANY_SELECTIONS, ResendProgress
 from nebula.records.retries import resent_job_headers, retry_topic
 
 MAX_LETTERS, MAX_LETTER_BYTES = 1000, 16 << 20
@@ -80,6 +81,7 @@ class ResendPlan:
     topic: str
     group: str | None
     """The only group whose letters are sent."""
+    jobs: JobSelection
     queue: str | None = None
     """The share group that gets the records through its retry topic, if any."""
     letters: list[PendingLetter] = field(default_factory=list)
@@ -129,26 +131,31 @@ class RecordActions:
     async def resend(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         """Publish dead letters to their original topics.
         The group TOPIC-resent records the progress, as for `nebula topic resend`."""
-        topic = self._topic(text(body, "topic"), reader, Operation.READ)
-        self._check(reader, Operation.READ, Resource.GROUP, resend_group(topic.name))
         group = None if body.get("group") is None else text(body, "group")
+        return await self.resend_letters(text(body, "topic"), group, ALL_JOBS, reader, doing)
+
+    async def resend_letters(
+        self, name: str, group: str | None, jobs: JobSelection, reader: Caller, doing: bool
+    ) -> ActionOutcome:
+        topic = self._topic(name, reader, Operation.READ)
+        self._check(reader, Operation.READ, Resource.GROUP, resend_group(topic.name))
         if not doing:
-            return _resend_outcome(await self._plan(topic, group, reader), doing)
+            return _resend_outcome(await self._plan(topic, group, jobs, reader), doing)
         if topic.name in self._resending:
             raise BadRequest(
                 f"The dead letters of {topic.name} are already being sent back.", "Wait until that has finished.", 409
             )
         self._resending.add(topic.name)
         try:
-            plan = await self._plan(topic, group, reader)
+            plan = await self._plan(topic, group, jobs, reader)
             await self._send(plan, reader)
         finally:
             self._resending.remove(topic.name)
         return _resend_outcome(plan, doing)
 
-    async def _plan(self, topic: Topic, group: str | None, reader: Caller) -> ResendPlan:
+    async def _plan(self, topic: Topic, group: str | None, jobs: JobSelection, reader: Caller) -> ResendPlan:
         """Read the next letters."""
-        plan = ResendPlan(topic.name, group)
+        plan = ResendPlan(topic.name, group, jobs)
         if group:
             self._check(reader, Operation.DESCRIBE, Resource.GROUP, group)
             if await self._offsets.has_offsets(group, retry_topic(group)):
@@ -157,7 +164,9 @@ class RecordActions:
         committed = await self._offsets.resent_offsets(topic.name)
         size, access_to = 0, cache(lambda target: access_of_writers(self._rules(topic.name), self._rules(target)))
         for partition in range(len(topic.partitions)):
-            plan.progress[partition] = progress = ResendProgress(*committed.get(partition, (0, "")), group)
+            plan.progress[partition] = progress = ResendProgress(*committed.get(partition, (0, "")), group, jobs)
+            if not progress.has_space:
+                raise BadRequest(f"Nothing was sent from {topic.name}: {TOO_MANY_SELECTIONS}.", "", 409)
             offset = progress.start
             while (piece := SearchedPiece(*await self._read(topic.name, partition, offset, 1 << 62))).until > offset:
                 for row in piece.records:
@@ -260,7 +269,8 @@ def _resend_outcome(plan: ResendPlan, doing: bool) -> ActionOutcome:
     verb = "went" if doing else "would be sent"
     sentences = [f"{format_count(count, 'record')} {verb} back to {name}." for name, count in sorted(targets.items())]
     if not targets:
-        sentences.append(f"{topic} has no dead letters{'' if plan.group is None else ' of this group'} to send back.")
+        which = "dead letters" if plan.jobs == ALL_JOBS else "such dead letters"
+        sentences.append(f"{topic} has no {which}{'' if plan.group is None else ' of this group'} to send back.")
     if skipped := len(letters) - targets.total():
         sentences.append(
             f"Skipped: {format_count(skipped, 'record')} whose original topic or record is unknown or gone."

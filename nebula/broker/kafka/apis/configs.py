@@ -25,7 +25,7 @@ from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.operations import AdminOperations
-from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.kafka.refusals import CODES, CallRefused
 from nebula.broker.kafka.rows import Rows, echoing_row
 from nebula.broker.kafka.server import MAX_FRAME
 from nebula.broker.settings import DEPRECATED_NAMES, SETTABLE, NodeSettings, setting_descriptions
@@ -80,6 +80,8 @@ PREFIX = "nebula.api/"
 TOPIC_PREFIX = PREFIX + "scheduled/"
 """The reports that may also be requested as configs of a topic.
 They check the permissions on their topics themselves."""
+JOBS = "jobs/"
+"""The prefix of the reports and orders that travel as configs of a group. They are refused with error codes."""
 MAX_STRING_BYTES = 32_767
 """The maximum string size in the Kafka protocol. A longer report is split into several configs of the same name."""
 
@@ -193,6 +195,8 @@ class ConfigApi:
             if kind in (BROKERS, TOPIC):
                 prefix = PREFIX if kind == BROKERS else TOPIC_PREFIX
                 configs += await self._reports([key for key in keys if key.startswith(prefix)], caller)
+            elif kind == GROUP:
+                configs += await self._reports([key for key in keys if key.startswith(PREFIX + JOBS)], caller)
             return {"configs": configs}
 
         return await self.DESCRIBED.each(body, describe)
@@ -273,6 +277,8 @@ class ConfigApi:
             try:
                 report = await self.operations.report(key.removeprefix(PREFIX), caller)
             except NebulaError as wrong:
+                if key.startswith(PREFIX + JOBS) and isinstance(wrong, (CallRefused, *CODES)):
+                    raise
                 report = {"error": {"code": wrong.code, "text": str(wrong)}}
             text = json.dumps(report)  # all of it ASCII
             rows += [
@@ -354,7 +360,7 @@ class ConfigApi:
         `plan` makes the command from its configs, its kind and its name."""
         times = Counter((row["resource_type"], row["resource_name"]) for row in body["resources"])
 
-        async def alter(resource: ConfigResource) -> None:
+        async def alter(resource: ConfigResource) -> dict[str, str] | None:
             if not body["validate_only"] and any(config["name"].startswith(ORDER) for config in resource["configs"]):
                 return await self._carry_out(resource, caller)
             if times[resource["resource_type"], resource["resource_name"]] > 1:
@@ -365,6 +371,7 @@ class ConfigApi:
                     result_or_raise(await self.cluster.submit(edit))
             except BadConfig as bad:  # Kafka reports an invalid broker config as an invalid request
                 raise ConfigRefused(str(bad)) if resource["resource_type"] == BROKERS else bad from None
+            return None
 
         return await self.ALTERED.each(body, alter)
 
@@ -409,19 +416,23 @@ class ConfigApi:
             return [EditConfigs(kind, edit.name, edits, replace=edit.replace)]
         return [edit]
 
-    async def _carry_out(self, resource: ConfigResource, caller: Caller) -> None:
+    async def _carry_out(self, resource: ConfigResource, caller: Caller) -> dict[str, str] | None:
         """Execute an order that was sent as a config change. :raises ConfigRefused: it cannot be executed."""
         order, *more = resource["configs"]
+        name, value = order["name"].removeprefix(ORDER), order["value"] or ""
+        if not more and resource["resource_type"] == GROUP and name.startswith(JOBS):
+            result = await self.operations.order(name, value, caller)
+            return result and {"error_message": json.dumps(result.value)}
         if more or resource["resource_name"] != str(self.cluster.my_id):
             raise ConfigRefused(
                 "An administrative operation must be the only change in its request, and must name the node that "
                 "receives it."
             )
-        name, value = order["name"].removeprefix(ORDER), order["value"] or ""
         try:
             await self.operations.order(name, value, caller)
         except NebulaError as error:
             raise ConfigRefused(str(error)) from error
+        return None
 
     def _target(self, resource: ConfigResource) -> tuple[str, Mapping[str, str], Mapping[str, Definition]]:
         """Return the resource's kind, its current configs, and the definitions of the allowed ones."""

@@ -41,7 +41,9 @@ class LetterRoute(NamedTuple):
     def _topic_for(self, source: str) -> str:
         return self.topic or f"{source}-dead"
 
-    def letter(self, record: Message, error: Exception, group: str | None) -> dict[str, Any]:
+    def letter(
+        self, record: Message, error: Exception, group: str | None, attempts: int | None = None
+    ) -> dict[str, Any]:
         """The arguments with which `publish` sets a record aside.
         The header "topic" is the first: it marks where the original ones end."""
         facts = {
@@ -50,6 +52,7 @@ class LetterRoute(NamedTuple):
             "offset": record.offset,
             "timestamp": record.timestamp,
             "group": group,
+            "attempts": attempts,
             "error": error_text(error),
             "traceback": _traceback(error),
         }

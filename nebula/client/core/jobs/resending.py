@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from nebula.client.core.administration.acls import AclFilter
+from nebula.client.core.administration.jobs import JobCalls
 from nebula.client.core.client import Consume, Core
 from nebula.client.core.consuming.consumer import Consumer
 from nebula.client.core.consuming.offsets import fetch_batches
@@ -29,6 +30,7 @@ from nebula.errors.client import (
     CancelledByCaller,
     ClientClosed,
     ClientError,
+    InvalidRequest,
     NoSuchTopic,
     NotAuthorised,
     OffsetOutOfRange,
@@ -37,6 +39,7 @@ from nebula.errors.client import (
     TransactionUnknown,
 )
 from nebula.model import TopicPartition
+from nebula.records.job_selection import ALL_JOBS, JobSelection
 from nebula.records.letters import (
     MAX_CLOCK_SKEW_MS,
     LetterOrigin,
@@ -47,7 +50,7 @@ from nebula.records.letters import (
     resend_group,
     untrusted_text,
 )
-from nebula.records.resends import ResendProgress
+from nebula.records.resends import TOO_MANY_SELECTIONS, ResendProgress
 from nebula.records.retries import resent_job_headers, retry_topic
 from nebula.records.schedules import target_of
 
@@ -113,18 +116,20 @@ class Resend:
         allowed: Iterable[str],
         to: str | None = None,
         group: str | None = None,
+        jobs: JobSelection = ALL_JOBS,
     ) -> None:
         """:param seconds: the timeout of each step.
 
         :param allowed: the topics for which the letters' writers are not checked.
         :param to: the topic that gets all records, instead of their origins.
         :param group: the only group whose letters are sent.
+        :param jobs: the only jobs of that group whose letters are sent.
         """
         self._core, self._topic, self._seconds, self._to = core, topic, seconds, to
-        self._group = group
+        self._group, self._jobs = group, jobs
         self._queue: str | None = None
         """The share group that gets the records through its retry topic, if any."""
-        self._progress = defaultdict[TopicPartition, ResendProgress](lambda: ResendProgress(group=group))
+        self._progress = defaultdict[TopicPartition, ResendProgress](lambda: ResendProgress(group=group, jobs=jobs))
         self._coordinator = NonMemberCoordinator(core.cluster, resend_group(topic))
         self._writer = core
         """Publishes the records. It is a core of its own, except in a dry run."""
@@ -155,7 +160,9 @@ class Resend:
             committed = await fetch_committed(self._coordinator, list(reader.positions), self._deadline, not dry)
             for tp, each in committed.items():
                 if each.offset >= 0:
-                    self._progress[tp] = ResendProgress(*each, self._group)
+                    self._progress[tp] = ResendProgress(*each, self._group, self._jobs)
+                    if not self._progress[tp].has_space:
+                        raise InvalidRequest(f"nothing was sent from {self._topic}: {TOO_MANY_SELECTIONS}")
                     reader.seek(tp, self._progress[tp].start)
             reader.pause((), False)
             while not reader.at_end:
@@ -338,6 +345,16 @@ class Resend:
             del self._batches[next(iter(self._batches))]
         self._batches[tp] = batch
         return batch.get(offset)
+
+
+async def resend_jobs(core: Core, group: str, jobs: JobSelection, seconds: float, is_dry: bool) -> Resent:
+    """Resend some of a group's dead letters, from all topics that have any."""
+    sent, left = Counter[str](), 0
+    for topic in await JobCalls(core.cluster, group, seconds).letter_topics():
+        done = await Resend(core, topic, seconds, (), group=group, jobs=jobs).run(is_dry)
+        sent.update(done.topics)
+        left += done.left
+    return Resent(dict(sent), left)
 
 
 def _offsets_after(letters: list[ReturningLetter]) -> dict[TopicPartition, int]:

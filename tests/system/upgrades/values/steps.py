@@ -541,6 +541,17 @@ client.publish("webhooks", "k", "call")
 client.run(handle, ["webhooks"], group="callers", protocol="share", retry_for=3600, max_pause=1, topic_order="strict",
            around_attempt=contextlib.nullcontext, stop=stop)
 """, since=EIGHTH),
+    *lines("""
+nebula job list callers --state dead --error Timeout --limit 5 --cursor 0~webhooks~0~0 -o json
+nebula job retry callers --all --yes
+nebula job retry callers --error Timeout
+nebula job discard callers --all --yes
+nebula job discard callers --error Timeout
+nebula job resend callers --all --yes
+nebula job resend callers --error Timeout
+""", since=NINTH),
+    Step("nebula job describe callers webhooks-0@9 -o json", status=1, since=NINTH),
+    *(get(path, since=NINTH) for path in ("/api/jobs/callers?state=dead", "/api/queues?q=nobody")),
     program("receive a Celery task", CELERY + """
 with app.connection() as connection, connection.SimpleQueue(app.amqp.queues["celery"]) as queue:
     task = queue.get(timeout=60)

@@ -58,6 +58,11 @@ ACTIONS = {
     "17}`). "
     "`partition` limits the first three to one partition",
     "group-configure": "`group`, `configs`; `null` restores a default",
+    "group-pause": "`group`, optionally `seconds`. Pauses a queue",
+    "group-resume": "`group`",
+    "job-retry": "`group`, and one of `jobs` (a list of IDs), `error` and `all` (`true`). Runs waiting retries now",
+    "job-discard": "as for `job-retry`. Deletes waiting retries, or skips the `jobs` of a consumer group",
+    "job-resend": "as for `job-retry`. Resends up to 1,000 dead letters of each topic",
     "transaction-abort": "`transaction`, as in `/api/transactions`",
     "group-delete": "`group`",
     "node-yield": (

@@ -1,8 +1,8 @@
-"""The response types of /api/groups, /api/groups/NAME, /api/failures and /api/transactions."""
+"""The response types of /api/groups, /api/groups/NAME, /api/failures, /api/queues and /api/transactions."""
 
 from __future__ import annotations
 
-from typing import Annotated, TypedDict
+from typing import Annotated, Literal, TypedDict
 
 from nebula.broker.http.console.responses.lists import PageNumbers
 from nebula.broker.http.console.responses.topics import ConfigRow
@@ -88,6 +88,15 @@ class DeadLetterError(DeadLetterTopic):
     newest_ms: Annotated[int, "the time of the newest letter, in milliseconds since 1970"]
 
 
+class JobError(TypedDict):
+    """The jobs in one state whose errors differ only in their numbers."""
+
+    state: Annotated[Literal["retrying", "dead"], "the state of the jobs"]
+    error: Annotated[str, "the beginning of a recent one of these errors"]
+    filter: Annotated[str, "the parameter `error` that selects them; empty if the row stands for all other errors"]
+    jobs: Annotated[int, "the number of jobs"]
+
+
 class FailureNumbers(TypedDict):
     """The failures of a group."""
 
@@ -100,6 +109,7 @@ class GroupFailures(FailureNumbers):
     """The failures of a group, with their errors."""
 
     errors: Annotated[list[DeadLetterError], "the 20 most frequent errors, in the topics that you may read"]
+    retry_errors: Annotated[list[JobError], "the 20 most frequent errors of a queue's retries that you may read"]
     uncounted: Annotated[int, "partitions of dead letter topics whose letters may be missing from the counts"]
 
 
@@ -124,6 +134,27 @@ class FailuresResponse(PageNumbers):
     expiring: Annotated[list[ExpiringTopic], "the dead letter topics without a `retention.ms` of their own"]
 
 
+class QueueNotice(TypedDict):
+    """A group whose jobs need attention."""
+
+    group: Annotated[str, "the group id"]
+    text: Annotated[str, "the rest of a sentence that begins with its name"]
+
+
+class QueuesResponse(PageNumbers):
+    """The groups that are paused, or have dead letters, waiting retries, or jobs and no worker."""
+
+    rows: Annotated[list[QueueNotice], "queues without workers first, unless `sort` is given; up to ten seconds old"]
+
+
+class RestrictionsRow(TypedDict):
+    """The pause and the limits of a queue."""
+
+    paused: Annotated[bool, "whether it is paused now"]
+    paused_until_ms: Annotated[int | None, "the end of the pause, in milliseconds since 1970; null if it has none"]
+    limits: Annotated[str, "its limits as text; empty without any"]
+
+
 class GroupResponse(GroupSummary):
     """A group with its members, lag and rebalances."""
 
@@ -136,6 +167,7 @@ class GroupResponse(GroupSummary):
     history: Annotated[LagSeries, "the lag of the last hour"]
     configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
     queue: Annotated[QueueReport | None, "only for share groups, once the cluster is at level 5"]
+    restrictions: Annotated[RestrictionsRow | None, "only for share groups"]
     failures: Annotated[GroupFailures | None, "its dead letters and waiting retries"]
 
 

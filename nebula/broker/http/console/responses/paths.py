@@ -18,8 +18,10 @@ from nebula.broker.http.console.responses.groups import (
     FailuresResponse,
     GroupResponse,
     GroupsResponse,
+    QueuesResponse,
     TransactionsResponse,
 )
+from nebula.broker.http.console.responses.jobs import JOBS, JobsResponse
 from nebula.broker.http.console.responses.mirrors import MirroredResponse, MirrorsResponse
 from nebula.broker.http.console.responses.partitions import HistoryResponse, MapResponse, RaftResponse
 from nebula.broker.http.console.responses.schedules import SchedulesResponse, TopicSchedulesResponse
@@ -59,6 +61,7 @@ class ApiPages(TypedDict):
     mirrored: Annotated[PageResponse[MirroredResponse], LIST | {"mirror": "the name of the mirror"}]
     groups: Annotated[PageResponse[GroupsResponse], LIST]
     failures: Annotated[PageResponse[FailuresResponse], LIST]
+    queues: Annotated[PageResponse[QueuesResponse], LIST]
     transactions: Annotated[PageResponse[TransactionsResponse], LIST]
     raft: Annotated[
         PageResponse[RaftResponse],
@@ -104,3 +107,4 @@ class ApiDetailPages(TypedDict):
     groups: Annotated[
         ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}
     ]
+    jobs: Annotated[ItemResponse[JobsResponse], JOBS]

@@ -8,8 +8,10 @@ import { Plot } from "./plot.js";
 import { DeadLetters, Queue, Resend } from "./queues.js";
 import { to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, Copy, List, Sheet, Sign, State, Table, Tabs, Wrong, NoRight, useWide } from "./ui.js";
+import { Ask, Command, Copy, List, Sheet, Sign, State, Table, Tabs, Wrong, NoRight, lazy, useWide } from "./ui.js";
 
+const Jobs = lazy(() => import("./jobs.js").then((module) => module.Jobs));
+const Pause = lazy(() => import("./jobs.js").then((module) => module.Pause));
 const KINDS = { share: "queue (share)" };
 const TREND = { rising: "↗ rising", falling: "↘ falling", steady: "→ steady" };
 
@@ -114,7 +116,7 @@ function Lag({ group, reset, resend }) {
       for (const at of partitions) readers.get(`${topic}-${at}`)?.push(nameOf(member)) || readers.set(`${topic}-${at}`, [nameOf(member)]);
   const who = (names) => (!names ? html`<span class="soft">unassigned</span>` : names.length > 2 ? plural(names.length, "member") : names.join(", "));
   return html`<div class="grid over group"><div class="stack"><${Members} group=${group} />
-      ${group.failures?.waiting_retries > 0 && html`<${Sheet} title="Waiting retries"><p>${plural(group.failures.waiting_retries, "record")} will be tried again. The workers' logs have the errors.</p></${Sheet}>`}
+      ${group.failures?.waiting_retries > 0 && html`<${Sheet} title="Waiting retries"><p><a href=${to(["groups", group.group, "jobs"], { state: "retrying" })}>${plural(group.failures.waiting_retries, "record")}</a> will be tried again. The workers' logs have the errors.</p></${Sheet}>`}
       ${group.failures?.dead_letters > 0 && html`<${DeadLetters} group=${group} resend=${resend} />`}
       <${Sheet} title="Partitions"><${Table} caption="Partitions" rows=${group.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
         { key: "p", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition, offset: row.committed, order: "oldest" })} title="The next records">${row.topic}-${row.partition}</a>` },
@@ -128,8 +130,8 @@ function Lag({ group, reset, resend }) {
 }
 
 /** @param {any} group */
-function summary({ queue, topics, lag, seconds, trend, caught_up_in_s: soon }) {
-  if (queue) return `A queue (share group)${topics.length ? ` on ${topics.join(", ")}` : ""}`;
+function summary({ queue, restrictions, topics, lag, seconds, trend, caught_up_in_s: soon }) {
+  if (queue) return `A queue (share group)${topics.length ? ` on ${topics.join(", ")}` : ""}${restrictions?.limits ? `, ${restrictions.limits}` : ""}`;
   if (!lag) return lag == null ? "The lag is not known." : "No lag";
   return `Lag of ${plural(lag, "record")}${seconds ? `, the oldest ${span(seconds)} old` : ""}${trend ? `, ${trend}` : ""}${soon ? `, caught up in about ${span(soon)}` : ""}`;
 }
@@ -143,19 +145,23 @@ function Group({ name, tab, writes }) {
   if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/groups">All groups</a></p>`;
   if (!group) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
   const { queue, configs = [] } = group;
+  const { paused, paused_until_ms: until } = group.restrictions || {};
   const reset = (row) => (setStart(row), setOpen("reset"));
   const close = () => setOpen("");
   const resend = writes ? setResending : undefined;
   const onlyDelayed = queue && !queue.ready && !queue.uncounted && !group.members.length; // they count as lag, but no worker could take them
   const problem = onlyDelayed ? "" : problemOf(group, group.members.length);
   return html`<div class="title"><h1>${name}</h1><small>${summary(group)}</small>
-      <${GroupState} group=${group} problem=${problem} />${writes && html`<span class="row" style="margin-left:auto"><button type="button" disabled=${!group.partitions.length} onClick=${() => reset(null)}>Reset…</button><button type="button" class="grave" onClick=${() => setOpen("delete")}>Delete…</button></span>`}</div>
+      <${GroupState} group=${group} problem=${problem} />${writes && html`<span class="row" style="margin-left:auto">${queue && html`<button type="button" onClick=${() => setOpen("pause")}>${paused ? "Resume" : "Pause"}…</button>`}<button type="button" disabled=${!group.partitions.length} onClick=${() => reset(null)}>Reset…</button><button type="button" class="grave" onClick=${() => setOpen("delete")}>Delete…</button></span>`}</div>
     ${problem && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="warn" word="" /> ${problem}</p>`}
-    ${configs.length > 0 && html`<${Tabs} label=${name} at=${tab || "status"} tabs=${[["status", queue ? "Jobs" : "Lag and members", to(["groups", name])], ["settings", "Configs", to(["groups", name, "settings"])]]} />`}
+    ${paused && html`<p class="note warn" role="status" style="margin-bottom:20px"><${Sign} is="off" word="" /> The queue is paused until ${until ? clock(until / 1000) : "it is resumed"}. No job starts.</p>`}
+    <${Tabs} label=${name} at=${tab || "status"} tabs=${[["status", queue ? "Status" : "Lag and members", to(["groups", name])], ["jobs", "Jobs", to(["groups", name, "jobs"])], ...(configs.length ? [["settings", "Configs", to(["groups", name, "settings"])]] : [])]} />
     ${tab === "settings" && configs.length ? html`<${Configs} kind="group" name=${name} configs=${configs} writes=${writes} />`
+      : tab === "jobs" ? html`<${Jobs} group=${group} writes=${writes} />`
       : queue ? html`<div class="grid parts queue"><${Queue} group=${group} resend=${resend} /><${Members} group=${group} /></div>`
       : html`<${Lag} group=${group} reset=${writes ? reset : undefined} resend=${resend} />`}
     ${open === "reset" && html`<${Reset} group=${group} start=${start} close=${close} />`}${resending && html`<${Resend} topic=${resending} group=${name} close=${() => setResending("")} />`}
+    ${open === "pause" && html`<${Pause} group=${name} paused=${paused} close=${close} />`}
     ${open === "delete" && html`<${Ask} title=${`Delete ${name}`} name="group-delete" press="Delete the group and its offsets" grave body=${{ group: name }} close=${close} done=${() => (location.hash = "#/groups")} />`}`;
 }
 

@@ -8,7 +8,9 @@ import { COLUMNS } from "./nodes.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { get, useWatch } from "./store.js";
 import { Plot } from "./plot.js";
-import { Command, Sheet, Sign, Spark, Table, HealthProblems, Who, Window, Wrong, condition, useWide, worded } from "./ui.js";
+import { Command, Sheet, Sign, Spark, Table, HealthProblems, Who, Window, Wrong, condition, lazy, useWide, worded } from "./ui.js";
+
+const QueueNotices = lazy(() => import("./jobs.js").then((module) => module.QueueNotices));
 
 /** @param {{cluster: any}} props */
 export function Verdict({ cluster: { verdict } }) {
@@ -93,7 +95,7 @@ export function Overview({ cluster }) {
   const { value: map } = useWatch("/api/map");
   const { partitions = {} } = cluster;
   const pick = (topic, at) => void (location.hash = to(["raft"], { open: `${topic}-${at}` }));
-  return html`<${Verdict} cluster=${cluster} /><${HealthProblems} rows=${(cluster.troubles || []).filter(({ text }) => !cluster.verdict.text.includes(text))} /><div class="grid over">
+  return html`<${Verdict} cluster=${cluster} /><${HealthProblems} rows=${(cluster.troubles || []).filter(({ text }) => !cluster.verdict.text.includes(text))} /><${QueueNotices} /><div class="grid over">
     <div class="stack"><${Rates} cluster=${cluster} />
       <${Sheet} title="Nodes" more=${`${cluster.nodes.filter((node) => node.state === "up").length} of ${cluster.nodes.length} up`}>
         <${Table} caption="Nodes" columns=${NODES} rows=${cluster.nodes} id=${(row) => row.node} /></${Sheet}><${Lately} rows=${cluster.lately || []} /></div>

@@ -4,7 +4,9 @@
 import { html } from "./vendor/preact.js";
 import { clock, count, plural, quoted, short, span } from "./format.js";
 import { to } from "./route.js";
-import { Ask, Command, Sheet, Table } from "./ui.js";
+import { Ask, Command, Sheet, Table, lazy } from "./ui.js";
+
+const RetryErrors = lazy(() => import("./jobs.js").then((module) => module.RetryErrors));
 
 /** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
 export const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
@@ -55,12 +57,14 @@ export function DeadLetters({ group: { group, queue, failures }, resend }) {
 export function Queue({ group, resend }) {
   const { queue, failures } = group;
   const counted = queue.partitions.length > 0;
-  const fact = (name, number, more) => html`<div class="fact"><dt>${name}</dt><dd>${short(number)}</dd><dd class="more">${more}</dd></div>`;
+  const list = (query) => to(["groups", group.group, "jobs"], query);
+  const fact = (name, state, number, more) => html`<div class="fact"><dt><a href=${list({ state })}>${name}</a></dt><dd>${short(number)}</dd><dd class="more">${more}</dd></div>`;
   const onlyDelayed = queue.next_due_s != null && failures.waiting_retries === queue.delayed;
   return html`<${Sheet} title="Jobs" more=${queue.uncounted ? `${plural(queue.uncounted, "partition")} not counted` : ""}><dl class="facts">
-        ${fact("Ready", counted ? queue.ready : null, group.trouble && group.members.length ? "due, but not acquired" : "waiting for a worker")}${fact("Running", counted ? queue.running : null, `acquired by ${plural(group.members.length, "worker")}`)}
-        ${fact("Waiting retries", failures.waiting_retries, onlyDelayed ? `the next is due in ${span(queue.next_due_s)}` : "failed or postponed, and not due yet")}
-        ${fact("Dead letters", failures.dead_letters || (failures.uncounted ? null : 0), `${failures.uncounted ? "or more; " : ""}failed for good, and not sent back`)}</dl></${Sheet}>
+        ${fact("Ready", "ready", counted ? queue.ready : null, group.restrictions?.paused ? "held back by the pause" : group.trouble && group.members.length ? "due, but not acquired" : "waiting for a worker")}${fact("Running", "running", counted ? queue.running : null, `acquired by ${plural(group.members.length, "worker")}`)}
+        ${fact("Waiting retries", "retrying", failures.waiting_retries, onlyDelayed ? `the next is due in ${span(queue.next_due_s)}` : "failed or postponed")}
+        ${fact("Dead letters", "dead", failures.dead_letters || (failures.uncounted ? null : 0), `${failures.uncounted ? "or more; " : ""}failed for good, and not sent back`)}</dl>
+      ${failures.retry_errors?.length > 0 && html`<${RetryErrors} rows=${failures.retry_errors} list=${list} />`}</${Sheet}>
     <${DeadLetters} group=${group} resend=${resend} />
     ${counted && html`<${Sheet} title="Partitions"><${Table} caption="Jobs by partition" rows=${queue.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
       { key: "partition", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition })}>${row.topic}-${row.partition}</a>` },

@@ -18,7 +18,7 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request, Site
 
 from nebula.broker.http.console.static import mount
-from tests.broker.http.console.pages import rights, tiers_and_mirrors
+from tests.broker.http.console.pages import failed_jobs, rights, tiers_and_mirrors
 from tests.broker.http.console.pages.world import OPEN, Answer, World, listed, reader
 
 SCENES = ("three", "empty", "many", "dying", "broken", "chaos", "alice")
@@ -76,6 +76,12 @@ class Api(Resource):
                 return {**listed([world.group_row(name) for name in world.groups], query, "group"), "incomplete": None}
             case ["failures"]:
                 return {**listed([], query, "group"), "uncounted": 0, "expiring": []}
+            case ["queues"]:
+                return listed([], query, "group")
+            case ["groups", "mailers"]:
+                return world.group(next(iter(world.groups))) | failed_jobs.QUEUE
+            case ["jobs", _name]:
+                return failed_jobs.response(query)
             case ["transactions"]:
                 return {**listed([OPEN], query, "transaction"), "incomplete": None}
             case ["topics", name] if name in world.topics:

@@ -20,6 +20,7 @@ SHOTS = {
         "Publish again…",
     ),
     "console-group": ("three", "#/groups/billing", 1240, 700, "connection closed"),
+    "console-jobs": ("three", "#/groups/mailers/jobs?state=retrying", 1240, 680, "mails-0@5210"),
     "console-acls": ("three", "#/rights?user=billing&name=orders", 1240, 620, "The deciding ACL"),
     "console-chaos": ("chaos", "#/chaos", 1240, 620, "4,711"),
     "console-phone": ("broken", "#/", 400, 760, "Nodes"),

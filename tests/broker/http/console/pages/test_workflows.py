@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import atexit
+import threading
 from datetime import timedelta
 from functools import cache
 
+from nebula.client import GiveUp
 from nebula.errors.client import ProducerFenced, TransactionAborted
 from nebula.testing.processes import eventually
 from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
@@ -189,6 +191,77 @@ class WorkflowTests(BrowserTestCase):
         self.press("Send back")
         self.press("Done")
         self.see("None is waiting to be sent back")
+
+    def start_failing_worker(self, is_up: threading.Event) -> list[int]:
+        """Run 40 jobs that fail until `is_up` is set. Returns the list of those that have succeeded."""
+        done, stop = list[int](), threading.Event()
+
+        def send(job) -> None:
+            if is_up.is_set():
+                done.append(job.offset)
+            elif job.offset < 2:
+                raise GiveUp("no such mailbox")
+            else:
+                raise ConnectionError("<b>partner</b> is down") if job.offset > 4 else LookupError(f"user {job.offset}")
+
+        self.client.create_topic("invoices", 1)
+        self.client.publish_many("invoices", [(None, {"to": f"<i>user{number}</i>"}) for number in range(40)])
+        options = {"group": "senders", "pause": 3000, "max_pause": 3000, "stop": stop}
+        worker = threading.Thread(target=self.client.run_jobs, args=(send, "invoices"), kwargs=options)
+        worker.start()
+        self.addCleanup(worker.join)
+        self.addCleanup(stop.set)
+        return done
+
+    def confirm(self, button: str, preview: str) -> None:
+        self.see(preview)
+        self.press(button)
+        self.press("Done")
+
+    def test_an_outage(self) -> None:
+        """Broken: an operator cannot get from the overview to the error, pause the queue, and run the retries."""
+        done = self.start_failing_worker(is_up := threading.Event())
+        self.see("has 38 jobs waiting for a retry and 2 dead letters")
+        self.looked.check_view("outage-overview")
+        self.page.get_by_role("list", name="need attention").get_by_role("link", name="senders").click()
+        self.press("Pause…")
+        self.see("senders would be paused until it is resumed")
+        self.press("Pause")
+        self.see("The queue is paused until it is resumed")
+        self.looked.check_view("outage-queue")
+        self.page.get_by_role("link", name="ConnectionError: <b>partner</b> is down").click()
+        rows = self.page.get_by_role("table", name="Jobs", exact=True).locator("tbody tr")
+        self.see("<i>user")
+        self.assertEqual(rows.count(), 30)
+        self.looked.check_view("outage-jobs")
+        self.press("Next")
+        eventually("the second page", lambda: rows.count() == 5)
+
+        self.page.get_by_role("link", name="LookupError: user #").click()
+        self.press("invoices-0@3")
+        self.dialog.get_by_text("<i>user3</i>").wait_for()
+        self.looked.check_view("outage-job")
+        self.press("Discard…")
+        self.see("never runs again")
+        self.looked.check_view("outage-discard")
+        self.confirm("Discard", "1 job of senders would be discarded")
+
+        is_up.set()
+        self.press("retrying 37")
+        eventually("all retries", lambda: rows.count() == 30)
+        self.press("Run now…")
+        self.confirm("Run now", "37 jobs of senders would be made due now")
+        self.press("dead 2")
+        self.press("invoices-0@1")
+        self.dialog.get_by_text("Traceback").wait_for()
+        self.looked.check_view("outage-letter")
+        self.press("Send back…")
+        self.confirm("Send back", "1 record would be sent back")
+        self.assertEqual(done, [])
+        self.press("Resume…")
+        self.press("Resume")
+        eventually("the jobs", lambda: len(done) >= 38)
+        self.assertEqual(sorted(done), [1, 2, *range(4, 40)])
 
     def test_queue(self) -> None:
         """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""

@@ -1,0 +1,13 @@
+"""The jobs of a group, one by one: for the console, `nebula job` and the Python client.
+
+No table of jobs exists. Each state is read where it is stored, by the leader of that partition:
+
+    ready, running      the group's partitions, by its share state or by its commit
+    retrying            the same, and the schedules of a queue's retry topic
+    dead                the dead letter topics, from the progress of their resends on
+
+- `listing`: the handler of /api/jobs/GROUP, which joins the leaders' parts into a page. Begin here.
+- `reading`: one leader's part.
+- `actions`: runs, discards and resends jobs.
+- `operations`: serves the lists and the actions over the clients' port.
+"""

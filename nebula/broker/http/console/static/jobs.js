@@ -1,0 +1,117 @@
+// @ts-check
+/** A group's jobs one by one, the actions on them, and the groups that the overview names. */
+
+import { html, useEffect, useState } from "./vendor/preact.js";
+import { Opened } from "./content.js";
+import { clock, count, plural, short, span } from "./format.js";
+import { api, ask, to, useRoute } from "./route.js";
+import { get, live } from "./store.js";
+import { Ask, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
+
+const POLL_MS = 2000;
+const STATES = ["running", "retrying", "dead", "ready"];
+const VERBS = { retry: "Run now", discard: "Discard", resend: "Send back" };
+
+/**
+ * A response that is fetched repeatedly. It is not watched, because a slow one would delay the whole stream.
+ * A search for jobs is followed to its first result. @param {string} path @param {Record<string, any>} query
+ */
+function usePolled(path, query) {
+  const [found, set] = useState(/** @type {any} */ ({}));
+  const key = api(path, query);
+  useEffect(() => {
+    let [ended, timer] = [false, 0];
+    const later = (ms) => (timer = setTimeout(() => (live.held || document.hidden ? later(POLL_MS) : poll()), ms));
+    async function poll() {
+      const began = Date.now();
+      try {
+        let value = await get(key);
+        while (!ended && value.next && !value.rows.length && !value.incomplete) value = await get(api(path, { ...query, cursor: value.next }));
+        if (!ended) set({ key, value });
+      } catch (error) {
+        if (!ended) set({ key, error });
+      }
+      if (!ended) later(Math.max(POLL_MS, 4 * (Date.now() - began)));
+    }
+    poll();
+    return () => ((ended = true), clearTimeout(timer));
+  }, [key]);
+  return { ...found, current: found.key === key };
+}
+
+/** The groups that need attention although the cluster works. */
+export function QueueNotices() {
+  const { value } = usePolled("/api/queues", { rows: 5 });
+  return value?.total > 0 && html`<ul class="troubles" aria-label="Groups that need attention">${value.rows.map(({ group, text }) => html`<li class="note warn"><${Sign} is="warn" word="" /> <a href=${to(["groups", group])}><b>${group}</b></a> ${text}</li>`)}
+    ${value.total > value.rows.length && html`<li><a href=${to(["groups"], { sort: "-dead_letters" })}>${plural(value.total - value.rows.length, "more group")}</a></li>`}</ul>`;
+}
+
+/** `list` gives the address of some jobs. @param {{rows: any[], list: (query: object) => string}} props */
+export const RetryErrors = ({ rows, list }) => html`<div style="margin-top:16px"><${Table} caption="Errors of waiting retries" rows=${rows} id=${(row) => row.filter} columns=${[
+  { key: "error", name: "Newest error of its kind", show: (row) => html`<a style="overflow-wrap:anywhere" href=${list({ state: row.state, error: row.filter })}>${row.filter ? row.error : "Other errors"}</a>` },
+  { key: "jobs", name: "Waiting retries", num: count }]} /></div>`;
+
+/** Pause a queue, or resume one that was paused when this opened. @param {{group: string, paused: boolean, close: () => void}} props */
+export function Pause({ group, paused, close }) {
+  const [seconds, set] = useState(0);
+  const [resumes] = useState(paused);
+  if (resumes) return html`<${Ask} title=${`Resume ${group}`} name="group-resume" press="Resume" body=${{ group }} close=${close} />`;
+  return html`<${Ask} title=${`Pause ${group}`} name="group-pause" press="Pause" body=${{ group, seconds: seconds || null }} close=${close}>
+    <label class="field"><span>Duration</span><select onChange=${(e) => set(Number(e.target.value))}>${[0, 300, 1800, 7200, 86400].map((one) => html`<option value=${one}>${one ? span(one) : "until it is resumed"}</option>`)}</select></label></${Ask}>`;
+}
+
+/** @param {number | null} ms @param {number} now */
+const due = (ms, now) => (ms == null ? "–" : ms / 1000 <= now ? "due" : `in ${span(ms / 1000 - now)}`);
+
+/** The actions that apply to all jobs in a state. @param {any} group @param {string} state */
+const verbsOf = (group, state) => (state === "dead" ? ["resend"] : state === "retrying" && group.queue ? ["retry", "discard"] : []);
+
+/** @param {{group: any, path: string, id: string, buttons: (verbs: string[], selection: object) => any}} props */
+function Job({ group, path, id, buttons }) {
+  const { value, error } = usePolled(path, { job: id });
+  const job = value?.rows[0];
+  const pair = (name, content) => content != null && html`<dt>${name}</dt><dd>${content}</dd>`;
+  const verbs = () => (job.state === "dead" || job.stored_in.startsWith("__schedules.") ? verbsOf(group, job.state) : group.queue ? [] : ["discard"]);
+  return html`<${Window} title=${`Job ${id}`} close=${() => ask({ job: null })}>${error ? html`<${Wrong} error=${error} />`
+    : !job ? html`<p class="soft">${value ? value.incomplete || "It was not found among the unfinished jobs." : "Searching…"}</p>`
+    : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
+        ${pair("Next attempt", job.next_attempt_ms && `${clock(job.next_attempt_ms / 1000)}, ${due(job.next_attempt_ms, value.at)}`)}
+        ${pair("Published", job.record && clock(job.record.ts))}${pair("Key", job.record?.key?.text)}${job.record?.headers.map((one) => pair("Header", `${one.name}=${one.value?.text ?? "null"}`))}</dl>
+      ${job.error && html`<p class="note bad">${job.error}</p>`}${job.traceback && html`<pre class="schema" tabindex="0">${job.traceback}</pre>`}
+      <div>${job.record ? html`<${Opened} content=${job.record.value} topic=${job.record.topic} />` : html`<p class="soft">You may not read its record and its error here.</p>`}</div>
+      ${buttons(verbs(), { jobs: [id] })}</div>`}</${Window}>`;
+}
+
+/** @param {{group: any, writes: boolean}} props */
+export function Jobs({ group, writes }) {
+  const { state, error: wanted, cursor, job } = useRoute().query;
+  const path = `/api/jobs/${encodeURIComponent(group.group)}`;
+  const { value, error, current } = usePolled(path, { state, error: wanted, cursor });
+  const [action, setAction] = useState(null);
+  const [typed, setTyped] = useState(null);
+  const show = (changes) => (setTyped(null), ask({ cursor: null, ...changes }, false));
+  const buttons = (verbs, selection) => writes && html`<span class="row">${verbs.map((verb) => html`<button type="button" onClick=${() => (ask({ job: null }), setAction({ verb, selection }))}>${VERBS[verb]}…</button>`)}</span>`;
+  const errors = (value?.errors || []).filter((row) => !state || row.state === state);
+  const { jobs, error: filter } = action?.selection || {};
+  return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
+      { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${row.error} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${row.filter.replace(/^=/, "")}</a>` : "Other errors") },
+      { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
+      ...(writes ? [{ key: "actions", name: "Actions", wide: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
+    <${Sheet} title="Unfinished jobs"><form class="row" onSubmit=${(e) => (e.preventDefault(), show({ error: typed ?? wanted }))}>
+        <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one, error: null })}>${one ? `${one} ${short(value?.counts[one])}` : "all"}</button>`)}</span>
+        <input type="search" aria-label="Error contains" placeholder="Error contains" value=${typed ?? wanted ?? ""} onInput=${(e) => (e.target.value ? setTyped(e.target.value) : show({ error: null }))} />
+        ${typed != null ? html`<button>Search</button>` : value?.rows.length > 0 && buttons(verbsOf(group, state), wanted ? { error: wanted } : { all: true })}</form>
+      ${!current ? html`<p class="empty">Loading…</p>` : error ? html`<${Wrong} error=${error} />` : html`${value.incomplete && html`<p class="note warn" role="status">${value.incomplete}</p>`}
+        ${value.rows.length ? html`<${Table} caption="Jobs" rows=${value.rows} id=${(row) => String(value.rows.indexOf(row))} columns=${[
+          { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id })}><span class="nowrap">${row.id}</span></button>` },
+          { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
+          { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
+          { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.preview}</span>` },
+          { key: "error", name: "Last error", show: (row) => html`<span class="text">${row.error}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
+        ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
+          <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
+    ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} buttons=${buttons} />`}
+    ${action && html`<${Ask} title=${`${VERBS[action.verb]}: ${jobs || (filter ? "jobs with this error" : action.verb === "resend" ? "all dead letters" : "all waiting retries")}`} name=${`job-${action.verb}`} press=${VERBS[action.verb]}
+      body=${{ group: group.group, ...action.selection }} close=${() => setAction(null)} stays>${filter && html`<p class="note job">${filter.replace(/^=/, "")}</p>`}
+      ${action.verb !== "discard" && group.restrictions?.paused && html`<p class="soft">The queue is paused, so the jobs start when it is resumed.</p>`}</${Ask}>`}`;
+}

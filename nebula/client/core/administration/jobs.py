@@ -1,0 +1,196 @@
+"""Lists and steers the jobs of a group. `nebula.broker.http.console.jobs.operations` describes the requests."""
+
+from __future__ import annotations
+
+import json
+from base64 import b64decode
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
+from urllib.parse import quote, urlencode
+
+from nebula.client.core.administration.admin import GROUP, SET
+from nebula.client.core.connections import apis
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.field_texts import fields_in_help
+from nebula.client.core.records.building import Message
+from nebula.errors.client import (
+    InvalidArgument,
+    InvalidRequest,
+    NotAuthorised,
+    TimedOut,
+    UnsupportedByBroker,
+    from_kafka,
+)
+from nebula.records.job_selection import ALL_JOBS, JobSelection
+
+MAX_PAGE_JOBS = 500
+POLL_S = 0.2
+
+
+@fields_in_help
+class JobInfo(NamedTuple):
+    """An unfinished job. Its error and its contents are None unless the user may read its topic."""
+
+    id: str
+    """The position of its original record, as TOPIC-PARTITION@OFFSET."""
+    state: str
+    """One of running, retrying, dead and ready. A consumer group's running jobs count as ready."""
+    attempts: int | None
+    """Its failed attempts, if they are recorded."""
+    error: str | None
+    """Its last error, if that is recorded."""
+    next_attempt: datetime | None
+    """The due time of its retry."""
+    worker: str | None
+    """The member that holds a running job."""
+    preview: str | None
+    """The first 100 bytes of its value, as text."""
+    record: Message | None
+    """Its record. Only `describe_job` gives it."""
+    traceback: str | None
+    """The traceback of a dead letter. Only `describe_job` gives it."""
+
+
+@fields_in_help
+class JobErrorCount(NamedTuple):
+    """The jobs in one state whose errors differ only in their numbers."""
+
+    state: str
+    """Either retrying or dead."""
+    jobs: int
+    """The number of these jobs."""
+    error: str
+    """A recent one of their errors."""
+    filter: str
+    """The argument `error` that selects them; empty if the row stands for all other errors."""
+
+
+@fields_in_help
+class JobPage(NamedTuple):
+    """A page of a group's jobs, and the sums of all of them."""
+
+    jobs: list[JobInfo]
+    """The selected jobs: running, retrying, dead, and then ready ones."""
+    counts: dict[str, int | None]
+    """The number of the group's jobs by state; None where it is unknown."""
+    errors: list[JobErrorCount]
+    """The 20 most frequent errors of retries, and those of dead letters."""
+    cursor: str | None
+    """The argument `cursor` for the next page; None at the end."""
+    incomplete: str | None
+    """The reason why jobs may be missing, such as a partition without a leader."""
+
+
+def job_selection(jobs: Iterable[str] | None, error: str | None, is_all: bool | None = None) -> JobSelection:
+    """Validate a selection. An action gives `is_all`, so that a missing argument does not stand for all jobs."""
+    try:
+        selection = JobSelection.parse(jobs, error)
+    except ValueError as invalid:
+        raise InvalidArgument(str(invalid)) from None
+    if is_all is not None and is_all != (selection == ALL_JOBS):
+        raise InvalidArgument("select the jobs with exactly one of jobs, error and all=True")
+    return selection
+
+
+class JobCalls:
+    """The requests about one group. Each has its own timeout, because a search or an action may need many."""
+
+    def __init__(self, cluster: Cluster, group: str, seconds: float) -> None:
+        self._cluster, self._group, self._seconds = cluster, group, seconds
+
+    async def page(self, limit: int, **parameters: str | None) -> JobPage:
+        jobs, incomplete = list[JobInfo](), None
+        while True:
+            page = await self._list(rows=str(min(MAX_PAGE_JOBS, limit - len(jobs))), **parameters)
+            jobs += map(_job_info, page["rows"])
+            incomplete, parameters["cursor"] = incomplete or page["incomplete"], page["next"]
+            if page["next"] is None or len(jobs) >= limit:
+                errors = [JobErrorCount(*(row[name] for name in JobErrorCount._fields)) for row in page["errors"]]
+                return JobPage(jobs, page["counts"], errors, page["next"], incomplete)
+
+    async def describe(self, job: str) -> JobInfo | None:
+        """A search misses a job that changes its state meanwhile, so two must fail."""
+        deadline, misses = self._cluster.loop.now + self._seconds, 0
+        while not (page := await self.page(1, job=job, raw="1")).jobs:
+            if page.incomplete is None and (misses := misses + 1) == 2:
+                return None
+            await self._wait(page.incomplete, deadline)
+        return page.jobs[0]
+
+    async def letter_topics(self) -> list[str]:
+        """The topics that have dead letters of the group."""
+        deadline = self._cluster.loop.now + self._seconds
+        while (page := await self._list(rows="0", state="dead"))["incomplete"]:
+            await self._wait(page["incomplete"], deadline)
+        if page["counts"]["dead"] > sum(row["letters"] for row in page["letter_topics"]):
+            raise NotAuthorised(f"group {self._group!r} has dead letters in topics that this user may not describe")
+        return [row["topic"] for row in page["letter_topics"]]
+
+    async def steer(self, verb: str, jobs: JobSelection, is_dry: bool) -> int:
+        """Retry or discard jobs, and return their number."""
+        ids = None if jobs.ids is None else [str(each) for each in jobs.ids]
+        body = {"group": self._group, "jobs": ids, "error": jobs.error, "all": jobs == ALL_JOBS}
+        path = f"jobs/{'preview' if is_dry else 'start'}/{verb}/"
+        total, start, end = await self._report(path + json.dumps(body))
+        while start < end:
+            text = json.dumps(body | {"step": [0, start, end]})
+            count, start, end = await (self._report(path + text) if is_dry else self._order(verb, text))
+            total += count
+        return int(total)
+
+    async def _wait(self, problem: str | None, deadline: float) -> None:
+        if problem is not None and self._cluster.loop.now >= deadline:
+            raise TimedOut(f"the jobs of group {self._group!r} could not all be read. {problem}")
+        await self._cluster.loop.sleep(POLL_S)
+
+    async def _list(self, **parameters: str | None) -> Any:
+        query = urlencode({name: value for name, value in parameters.items() if value is not None})
+        return await self._report(f"jobs/list/{quote(self._group, safe='')}?current=1&{query}")
+
+    async def _report(self, path: str) -> Any:
+        resource = {"configuration_keys": [f"nebula.api/{path}"]}
+        row = await self._call(apis.DESCRIBE_CONFIGS, resource, {"include_synonyms": False}, "results")
+        if not row["configs"]:
+            raise UnsupportedByBroker("listing and steering jobs needs Nebula 0.7 or later on all nodes")
+        report = json.loads("".join(part["value"] for part in row["configs"]))
+        if "error" in report:
+            raise InvalidRequest(report["error"]["text"])
+        return report
+
+    async def _order(self, verb: str, body: str) -> Any:
+        config = {"name": f"nebula.do/jobs/{verb}/{self._group}", "config_operation": SET, "value": body}
+        row = await self._call(apis.ALTER_CONFIGS, {"configs": [config]}, {"validate_only": False}, "responses")
+        return json.loads(row["error_message"])
+
+    async def _call(self, api: apis.ApiKey[Any, Any], resource: dict[str, Any], more: dict[str, Any], rows: str) -> Any:
+        """Send a request for the group's configs until it succeeds, and return its row of the response."""
+        cluster, deadline = self._cluster, self._cluster.loop.now + self._seconds
+        body = {"resources": [{"resource_type": GROUP, "resource_name": self._group, **resource}], **more}
+
+        async def attempt() -> Any:
+            await cluster.refresh([])
+            row = (await cluster.any_node(api, body, deadline)).body[rows][0]
+            if row["error_code"]:
+                raise from_kafka(row["error_code"], row["error_message"] or f"group {self._group!r}")
+            return row
+
+        return await cluster.retried(f"a request for the jobs of group {self._group!r}", attempt, deadline)
+
+
+def _job_info(row: dict[str, Any]) -> JobInfo:
+    due_ms = row["next_attempt_ms"]
+    fields = row | {
+        "next_attempt": due_ms and datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=due_ms),
+        "record": row["record"] and _message(row["record"]),
+    }
+    return JobInfo(*(fields[name] for name in JobInfo._fields))
+
+
+def _message(row: dict[str, Any]) -> Message:
+    def decoded(part: dict[str, str] | None) -> bytes | None:
+        return None if part is None else b64decode(part["text"])
+
+    headers = tuple((each["name"], decoded(each["value"])) for each in row["headers"])
+    key, value = decoded(row["key"]), decoded(row["value"])
+    return Message(row["topic"], row["partition"], row["offset"], row["timestamp"], key, value, headers)

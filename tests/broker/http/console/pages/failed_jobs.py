@@ -1,0 +1,43 @@
+"""The made-up response of /api/jobs/GROUP: a mail server is down."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+DOWN, SLOW, UNKNOWN = "ConnectionError: smtp.example is down", "TimeoutError: no reply", "GiveUp: no such mailbox"
+ERRORS = ("retrying", DOWN, 1284), ("retrying", SLOW, 37), ("dead", UNKNOWN, 3)
+QUEUE = {
+    "group": "mailers", "protocol": "share", "topics": ["mails"], "state": "Stable", "trouble": None,
+    "restrictions": {"paused": False, "paused_until_ms": None, "limits": "limited to 100 jobs/s"},
+    "queue": {
+        "ready": 12, "running": 4, "delayed": 0, "given_up": 0, "next_due_s": None, "partitions": [], "limits": [],
+        "uncounted": 0, "dead_letter_topic": "dlq.mailers",
+    },
+}  # fmt: skip
+"""The fields that turn a group's response into that of the queue."""
+
+
+def response(query: dict[str, str]) -> dict[str, Any]:
+    rows = [
+        {
+            "id": f"mails-{number % 3}@{5210 + 7 * number}",
+            "state": "retrying",
+            "stored_in": "__schedules.retry.mailers",
+            "attempts": 6 + number % 3,
+            "error": SLOW if number == 2 else DOWN,
+            "next_attempt_ms": int(1000 * (time.time() + 12 + 3 * number)),
+            "preview": f'{{"to":"{name}@example.com"}}',
+            **dict.fromkeys(("worker", "record", "traceback")),
+        }
+        for number, name in enumerate(("ada", "bob", "eve", "joan", "ken", "liz"))
+    ]
+    return {
+        "at": time.time(),
+        "counts": {"running": 4, "retrying": 1321, "dead": 3, "ready": 12},
+        "errors": [{"state": state, "error": text, "filter": f"={text}", "jobs": jobs} for state, text, jobs in ERRORS],
+        "letter_topics": [{"topic": "mails-dead", "letters": 3}],
+        "rows": [row for row in rows if query.get("job", row["id"]) == row["id"]],
+        "next": None,
+        "incomplete": None,
+    }

@@ -1,0 +1,106 @@
+"""`nebula job` and the client's methods behind it, with a real broker and a real worker."""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.broker.kafka.auth.audit import Audit
+from nebula.broker.schedules import steering
+from nebula.client import GiveUp
+from nebula.client.core.administration import jobs as job_calls
+from nebula.errors import InvalidArgument
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
+from tests.cli.running import nebula
+
+TIER = "gate"
+ALSO_TESTS = ("client", "broker/schedules", "broker/http/console")
+
+GROUP = "mail/ers?"
+
+
+class StopAfter:
+    """A worker's `stop` event, which is set when a list has some length."""
+
+    def __init__(self, items, count):
+        self.is_set = lambda: len(items) >= count
+
+
+class JobCommandTests(SynchronousTestCase):
+    def setUp(self):
+        self.broker = self.enterContext(Broker())
+        self.client = self.broker.client()
+        self.client.create_topic("mails", 1)
+        self.client.publish_many("mails", [("k", b"\xff%d" % number, {"trace": "1"}) for number in range(6)])
+
+    def job(self, verb, line="", status=0):
+        ran = nebula("job", verb, GROUP, *shlex.split(line), "-b", self.broker.bootstrap)
+        self.assertEqual(ran.code, status, ran)
+        return ran.out + ran.err
+
+    def work(self, count, errors=()):
+        """Run some jobs, each of which raises the error at its offset. Return their offsets and attempts."""
+        seen = []
+
+        def handle(job):
+            seen.append((job.offset, job.attempt))
+            if errors:
+                raise errors[job.offset]
+
+        self.client.run_jobs(handle, "mails", group=GROUP, pause=300, stop=StopAfter(seen, count), timeout=30)
+        return sorted(seen)
+
+    def test_an_outage(self):
+        """If this failed, a command would show or change other jobs than it says, or leave no audit line."""
+        self.patch(steering, "STEP_RETRIES", 2)
+        self.patch(job_calls, "MAX_PAGE_JOBS", 2)
+        self.work(6, [*(OSError(f"HTTP {code}") for code in (503, 404, 503, 503)), GiveUp("a"), GiveUp("b")])
+        page = json.loads(self.job("list", "--limit 5 -o json"))
+        self.assertEqual(page["counts"], {"running": 0, "retrying": 4, "dead": 2, "ready": 0})
+        self.assertEqual([each.id for each in self.client.list_jobs(GROUP, cursor=page["cursor"]).jobs], ["mails-0@5"])
+        self.assertIn("4  retrying  OSError: HTTP #", self.job("list"))
+        self.assertRegex(self.job("describe", "mails-0@4"), r"(?s)attempts +1\n.*GiveUp: a.*Traceback")
+        for original in self.client.consume("mails", until_end=True):
+            self.assertEqual(self.client.describe_job(GROUP, f"mails-0@{original.offset}").record, original)
+
+        audited = []
+        self.patch(Audit, "changed", lambda _audit, _who, what, *_more: audited.append(what))
+        self.assertIn("4 jobs would be discarded", self.job("discard", "--all"))
+        self.assertIn("3 jobs would be made due now", self.job("retry", "--error 503"))
+        self.assertIn("2 jobs would be sent back", self.job("resend", "--all"))
+        self.assertEqual(audited, [])
+        self.assertIn("1 job discarded", self.job("discard", "--error 404 --yes"))
+        self.assertIn("3 jobs made due now", self.job("retry", "--all --yes"))
+        self.assertIn("1 job sent back", self.job("resend", "mails-0@5 --yes"))
+        self.assertIn("no dead letter was found", self.job("resend", "mails-0@5 --yes", 1))
+        self.assertLessEqual({"DiscardJobs", "RetryJobs", "TxnOffsetCommit"}, set(audited))
+        self.assertEqual(self.work(4), [(0, 2), (2, 2), (3, 2), (5, 1)])
+        self.assertEqual([each.id for each in self.client.list_jobs(GROUP).jobs], ["mails-0@4"])
+        self.assertIn("no unfinished job", self.job("describe", "mails-0@1", 1))
+
+    def test_jobs_in_their_partition(self):
+        """If this failed, a job that a member holds, or has released with a delay, would look ready."""
+        with self.client.consume("mails", group=GROUP, protocol="share", timeout=30) as jobs:
+            jobs.release(next(jobs), delay=600)
+            next(jobs)
+            (delayed,) = eventually("the release", lambda: self.client.list_jobs(GROUP, state="retrying").jobs)
+            running = self.client.describe_job(GROUP, "mails-0@1")
+        self.assertEqual(
+            (delayed.id, delayed.attempts, running.state, running.attempts), ("mails-0@0", 1, "running", 0)
+        )
+        self.assertApproximates((delayed.next_attempt - running.record.time).total_seconds(), 600, 60)
+        self.assertIn("no stored retry", self.job("retry", "mails-0@0 --yes", 1))
+
+    def test_refusals(self):
+        """If this failed, an empty selection would discard all jobs, or a running worker would undo a skip."""
+        for line in "--yes", "--error '' --yes", "17", "mails-0@1 --all":
+            self.job("discard", line, 2)
+        for selection in {}, {"jobs": []}, {"error": ""}, {"jobs": ["mails-0@1"], "all": True}:
+            self.assertRaises(InvalidArgument, self.client.discard_jobs, GROUP, **selection)
+        self.assertRaises(InvalidArgument, self.client.list_jobs, GROUP, state="done")
+        with self.client.consume("mails", group=GROUP, timeout=30) as records:
+            next(records)
+            self.assertIn("stop them first", self.job("discard", "mails-0@3 --yes", 1))

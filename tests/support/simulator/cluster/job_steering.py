@@ -1,0 +1,110 @@
+"""A world of jobs whose operator also lists, runs, discards and resends them at random, during failovers.
+
+A failover may repeat any job, so the world checks the retry topic: each failure and each dead letter returns at most
+once, and not after its discard.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import suppress
+from typing import Any
+
+from nebula.client import GiveUp
+from nebula.errors.client import ClientError
+from nebula.records.retries import RetryState, retry_topic
+from tests.support.simulator.cluster.job_limits import LimitedWorld
+from tests.support.simulator.cluster.jobs import QUEUES, RetryingWorker
+from tests.support.simulator.cluster.users import User
+
+QUEUE = QUEUES[0]
+UNWANTED, REJECTED = "dependent-unwanted", "rejected"
+"""The kinds of job that the operator discards, and that give up until they are resent."""
+
+
+class SteeredWorker(RetryingWorker):
+    async def handle(self, record: Any) -> None:
+        job = record.key.decode()
+        if job.startswith(REJECTED) and job not in self.cluster.rejected:
+            self.cluster.rejected.add(job)
+            raise GiveUp(job)
+        await super().handle(record)
+
+
+class SteeredWorld(LimitedWorld):
+    """Two operators act at the same time, and do not wait for the cluster to settle."""
+
+    def __init__(self, seed: int) -> None:
+        super().__init__(seed, SteeredWorker)
+        self._rate, self._running = self.rng.choice([(None, 8), (40, None)])
+        self.rejected: set[str] = set()
+        self.steered = Counter[str]()
+        """The number of jobs that each action has reported."""
+        self._discards: dict[str, int] = {}
+        """The confirmed discards of each job that an operator has tried to discard."""
+        self._operators, self._is_over = 0, False
+
+    def _begin(self) -> None:
+        super()._begin()
+        for name in "ada", "bob":
+            user = User(self, name)
+            user.begin(self._steer(user))
+
+    def _job_kinds(self) -> list[str]:
+        kinds = ["healthy", "flaky", "dependent", "dependent", UNWANTED, REJECTED] * 4 + ["failing"]
+        return self.rng.sample(kinds, len(kinds))
+
+    def _duration(self, kind: str) -> float:
+        return super()._duration(kind) / 5
+
+    async def _steer(self, user: User) -> None:
+        self._operators += 1
+        while not self._is_over:
+            await user.pause(self.rng.uniform(0.0, 1.0))
+            with suppress(ClientError):
+                await self._act(user.client)
+        self._operators -= 1
+
+    async def _act(self, client: Any) -> None:
+        page = await client.list_jobs(QUEUE, state=self.rng.choice(["retrying", "retrying", "dead", None]), limit=8)
+        if not (failed := [each for each in page.jobs if each.error]):
+            return
+        found = self.rng.choice(failed)
+        job, single = found.error.rpartition(" ")[2], [{"jobs": [found.id]}, {"error": f"={found.error}"}]
+        self.note(f"an operator steers {job}, which is {found.state}")
+        if job.startswith(REJECTED):
+            resent = await client.resend_jobs(QUEUE, **self.rng.choice([*single, {"error": REJECTED}]))
+            self.steered["resend"] += sum(resent.topics.values())
+        elif job.startswith(UNWANTED):
+            self._discards.setdefault(job, 0)
+            count = await client.discard_jobs(QUEUE, **self.rng.choice(single))
+            self._discards[job] += count
+            self.steered["discard"] += count
+        else:
+            selection = self.rng.choice([*single, {"error": "dependent-#"}, {"all": True}])
+            self.steered.update(retry=await client.retry_jobs(QUEUE, **selection))
+
+    def drain(self, queues: tuple[str, ...] = QUEUES) -> None:
+        self._is_over = True
+        self.wait("the operators have ended", lambda: not self._operators)
+        super().drain(queues)
+        self.do(self.admin.resend_jobs(QUEUE, error=REJECTED))
+        super().drain(queues)
+
+    async def _records(self, *topics: str) -> list[Any]:
+        return [each async for each in await self.admin.consume(topics, until_end=True)]
+
+    def _check_contract(self, letters: dict[str, str]) -> None:
+        retries, copies = Counter(self._discards), Counter[str]()
+        for each in self.do(self._records(QUEUE, retry_topic(QUEUE))):
+            state = RetryState.of(each.headers)
+            (retries if state and state.error else copies)[each.key.decode()] += 1
+        copies.subtract(each.key.decode() for each in self.do(self._records(f"{QUEUE}-dead")))
+        for job in self.jobs:
+            failures = sum(run.outcome == "failed" for run in self.runs_of(job))
+            if retries[job] > failures:
+                self.fail(f"{job} has failed {failures} times, but was retried or discarded {retries[job]} times")
+            if copies[job] > 1:
+                self.fail(f"a dead letter of {job} was resent twice")
+        self.jobs = {job: value for job, value in self.jobs.items() if job not in self._discards}
+        super()._check_contract({job: value for job, value in letters.items() if job not in self.rejected})
