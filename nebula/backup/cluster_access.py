@@ -30,6 +30,7 @@ from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST, Fe
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.loop import Loop
 from nebula.client.core.membership.commits import CommittedOffset, NonMemberCoordinator, commit, fetch_offset_rows
+from nebula.client.core.producing.schedules import cluster_level
 from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.client.reports import UnknownReport, require_report
 from nebula.cluster.equality import records_between
@@ -37,7 +38,7 @@ from nebula.cluster.groups.records import RESET_WRITERS, OffsetWriter
 from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.errors.client import ClientError, ConnectError, TimedOut, TopicExists, from_kafka
-from nebula.levels import BACKUP_TIME
+from nebula.levels import BACKUP_TIME, OWNED_RETRIES
 from nebula.model import InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import Header
 from nebula.records.legacy import in_format_v2
@@ -428,6 +429,10 @@ class ClusterAccess:
     def share_starts(self, group: str) -> dict[TopicPartition, Offset]:
         """The start offsets of a share group."""
         return {tp: position.start for tp, position in self.share_positions(group).items()}
+
+    def has_retry_owners(self) -> bool:
+        """Whether retry topics name their groups. Unlike `level`, this needs no permission."""
+        return self._run(lambda deadline: cluster_level(self._core.cluster, deadline)) >= OWNED_RETRIES
 
     def count_retries(self, group: str) -> int:
         """The number of jobs that wait in the retry topic which a group owns."""

@@ -52,7 +52,7 @@ from nebula.cluster.equality import (
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
-from nebula.levels import OWNED_RETRIES, SCHEDULES
+from nebula.levels import SCHEDULES
 from nebula.model import Buffer, Offset, TopicPartition
 from nebula.records.compaction import filler_batch
 from nebula.records.record import Record, build_batch
@@ -716,7 +716,7 @@ def _applicable(own: dict[str, str], topic: TopicToRestore, cluster: ClusterAcce
     """A topic's configs, without those that its new name or the cluster's level rules out."""
     if ORDINARY in own and (not target_of(topic.into) or cluster.level() < SCHEDULES):
         own = {key: value for key, value in own.items() if key != ORDINARY}
-    if GROUP_CONFIG in own and (topic.into != topic.name or cluster.level() < OWNED_RETRIES):
+    if GROUP_CONFIG in own and (topic.into != topic.name or not cluster.has_retry_owners()):
         own = without_owner(own)
     return own
 

@@ -63,7 +63,9 @@ def check_retries(cluster: ClusterAccess, catalog: Catalog, copied: Collection[s
             if retry_topic(group) in read:
                 catalog.incomplete.append(["", f"the waiting retries of group {group} (in {retry_topic(group)})"])
         unlisted = [] if is_whole else [name for name in map(retry_topic, unchecked) if name not in known]
-        hidden = compress(unlisted, side_by_side(partial(_is_hidden, cluster), unlisted))
+        hidden = list(compress(unlisted, side_by_side(partial(_is_hidden, cluster), unlisted)))
+        if hidden and cluster.has_retry_owners():  # the user would see a topic that its group owns
+            hidden = []
     except ClientError as failed:
         if not is_transient(failed):
             raise

@@ -31,7 +31,7 @@ from nebula.client.core.consuming.offsets import COMMITTED, Fetched
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import DEFINITIONS, RESTORING
 from nebula.errors.client import NoSuchTopic, OffsetOutOfRange, OutOfOrderSequence, RecordRefused
-from nebula.levels import NEWEST
+from nebula.levels import NEWEST, OWNED_RETRIES
 from nebula.model import TopicPartition
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
 from nebula.records.compaction import filler_batch
@@ -174,6 +174,9 @@ class MemoryCluster(ClusterAccess):
 
     def share_positions(self, group):
         return dict(self.shares.get(group, {}))
+
+    def has_retry_owners(self):
+        return self.level() >= OWNED_RETRIES
 
     def begin_share(self, group, starts, spans):
         self.shares.setdefault(group, {}).update(

@@ -4,7 +4,9 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
 from nebula.backup.making import prune
 from nebula.errors.client import NotAuthorised, TimedOut
+from nebula.levels import EIGHTH, OWNED_RETRIES
 from nebula.model import TopicPartition
+from nebula.records.retries import GROUP_CONFIG
 from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, MemoryCluster, before
 
 TIER = "quick"
@@ -52,6 +54,8 @@ class BackupTests(RetryCase):
     def test_unknown_retries(self):
         """If this failed, a backup that could not look for retries would seem complete."""
         before(self.old, "describe_topic", NotAuthorised("no"), lambda name: name == RETRIES.topic)
+        self.back_up(["t"])
+        self.old.reports["levels"] = {"finalized": EIGHTH}
         self.back_up(["t"], notes=["not verified: whether retry.q has waiting retries"])
         before(self.old, "describe_topic", TimedOut("slow"), lambda name: name == RETRIES.topic)
         self.back_up(["t"], incomplete=["a check for the waiting retries"])
@@ -76,6 +80,16 @@ class RestoreTests(RetryCase):
         """If this failed, `restore -t` would set a queue's position, and leave out the jobs that waited."""
         self.restore("t")
         self.assertEqual((self.new.topics(internal=True), sorted(self.new.shares["q"])), (ALL, [RETRIES, T0]))
+
+    def test_the_owner_needs_its_level(self):
+        """If this failed, a restored retry topic would lose its group, or a cluster of level 8 would refuse it."""
+        self.old.topic("retry.q").configs[GROUP_CONFIG] = "q"
+        self.back_up()
+        for level, owner in ((OWNED_RETRIES, "q"), (EIGHTH, None)):
+            self.new = MemoryCluster("old")
+            self.new.reports["levels"] = {"finalized": level}
+            self.restore("t")
+            self.assertEqual(self.new.topic("retry.q").configs.get(GROUP_CONFIG), owner)
 
     def test_an_interrupted_restore(self):
         """If this failed, a rerun would take the closed retry topic for the live one, and leave it closed."""

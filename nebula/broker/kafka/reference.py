@@ -18,7 +18,7 @@ them. This page is generated from the code
 (`python -m nebula.broker.kafka.reference docs`).
 
 READ, WRITE, DELETE and ALTER each imply DESCRIBE. ALTER_CONFIGS implies DESCRIBE_CONFIGS.
-A queue's worker also needs [ACLs for `dlq.GROUP` and `retry.GROUP`](permissions.md#details).
+A queue's worker also needs [ACLs for `dlq.GROUP`](permissions.md#details).
 
 | API | Required permission |
 |---|---|

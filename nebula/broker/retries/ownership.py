@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
-from nebula.broker.control.change_refusals import ClusterChangeRefused, TopicNameTaken, UnknownTopic, result_or_raise
+from nebula.broker.control.change_refusals import (
+    ClusterChangeRefused,
+    NotCaughtUp,
+    TopicNameTaken,
+    UnknownTopic,
+    result_or_raise,
+)
 from nebula.broker.control.creation import TopicCreation, count_leaderships, place_partitions
 from nebula.broker.control.view import ClusterView
 from nebula.broker.retries.calls import scan_retries
@@ -17,6 +23,7 @@ from nebula.model import GroupID, Offset
 from nebula.records.letters import LETTER_BYTES
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryOwner, retry_topic
 
+APPLY_S = 2.0
 EXAMINED_RETRIES = 1000
 """The records at the start of each partition that must all be retries, for a topic to be adopted."""
 MAX_RETRY_PARTITIONS = 32
@@ -45,6 +52,13 @@ class RetryOwnership:
         configs = RetryOwner(group, tuple(topics)).configs() | {"max.message.bytes": str(min(size, MAX_BATCH))}
         with suppress(TopicNameTaken):
             await self._creation.create(self._creation.plan(retry_topic(group), 1, configs=configs))
+        await self._wait_until_applied(lambda: self._cluster.topic(retry_topic(group)) is not None)
+
+    async def _wait_until_applied(self, is_applied: Callable[[], bool]) -> None:
+        """A command has its result once the controller's leader has applied it, which this node may not have yet."""
+        await self._cluster.wait_until(is_applied, APPLY_S)
+        if not is_applied():
+            raise NotCaughtUp("this node has not applied the change of the retry topic yet")
 
     async def adopt(self, group: ShareGroup, is_wanted: bool) -> None:
         """Give the group the topic of its name, if workers have made that (rule 2).
@@ -82,11 +96,16 @@ class RetryOwnership:
                 self._empty_until[partition] = at
         return count
 
-    async def _name_owner(self, topic: Topic, group: str, topics: Iterable[str]) -> None:
+    async def _name_owner(self, topic: Topic, group: str, topics: set[str]) -> None:
+        def is_named() -> bool:
+            owner = self._cluster.state.topics.retry_owner(topic.name)
+            return owner is not None and topics.issubset(owner.topics)
+
         configs = RetryOwner(group, tuple(sorted(topics))).configs()
         edits = (GROUP_CONFIG, "set", configs[GROUP_CONFIG]), (TOPICS_CONFIG, "append", configs[TOPICS_CONFIG])
         if (current := self._cluster.topic(topic.name)) is not None and current.topic_id == topic.topic_id:
             result_or_raise(await self._cluster.submit(EditConfigs("topic", topic.name, edits)))
+            await self._wait_until_applied(is_named)
 
     async def follow(self, group: ShareGroup, joining: Collection[str] = ()) -> None:
         """Record the topics of the members that read the retry topic, and `joining`, which are those of one more.
@@ -105,6 +124,7 @@ class RetryOwnership:
             with suppress(ClusterChangeRefused):  # workers then pass each other's retries on, until the next attempt
                 added = place_partitions(state, wanted - count, len(topic.partitions[0].goal), count_leaderships(state))
                 await self._creation.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
+                await self._cluster.wait_for_controller()
 
     async def delete(self, retries: Topic) -> None:
         """Delete a retry topic. Its schedules go first, so that another attempt still finds the topic."""
@@ -112,3 +132,4 @@ class RetryOwnership:
             term = max(self._cluster.leader(each.group)[1] for each in topic.partitions)
             with suppress(UnknownTopic):
                 result_or_raise(await self._cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))
+        await self._wait_until_applied(lambda: retries.topic_id not in self._cluster.state.topics.by_id)

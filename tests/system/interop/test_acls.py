@@ -163,7 +163,6 @@ class ManualTests(SynchronousTestCase):
             ("shop write topic shop.orders", "by the ACL: shop may perform any operation on topic shop.…\n"),
             ("shop read group shop.billing", "yes"),
             ("shop create topic dlq.shop.mailers", "yes"),
-            ("shop read topic retry.shop.mailers", "yes"),
             ("shop read topic orders", "no ACL allows it"),
             ("report read topic orders", "yes"),
             ("report write topic orders", "no: report may not write topic orders\n"),

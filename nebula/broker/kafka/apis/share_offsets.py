@@ -30,7 +30,7 @@ from nebula.cluster.shares.spans import OffsetRange, StoredSpan
 from nebula.cluster.topics import Topic
 from nebula.levels import OWNED_RETRIES, SHARE_GROUPS, SHARE_SPANS
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
-from nebula.records.group_resets import jobs_without_retries
+from nebula.records.group_resets import MAX_OFFSET, jobs_without_retries
 from nebula.records.job_selection import JobRange
 from nebula.records.retries import CREATE_TOPIC, RetryTopicStatus, retry_topic
 from nebula.wire import bodies, errors
@@ -186,7 +186,7 @@ class ShareOffsetApi:
         """Handle a worker's request for its retry topic, which names the worker's topics without partitions."""
         name, creates = body["group_id"], body["retry_topic"] == CREATE_TOPIC
         if not self.cluster.finalized(OWNED_RETRIES):
-            return RetryTopicStatus.UNMANAGED
+            raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS, "This node has not seen the upgrade yet.")
         if not isinstance(group := self._shard(name).groups.get(name), ShareGroup):
             is_missing = not creates and self.cluster.topic(retry_topic(name)) is None
             return RetryTopicStatus.MISSING if is_missing else RetryTopicStatus.NO_GROUP
@@ -279,14 +279,18 @@ class ShareOffsetApi:
         self, body: bodies.DeleteShareGroupOffsetsRequest, version: int, caller: Caller
     ) -> bodies.DeleteShareGroupOffsetsResponse:
         """Handle DeleteShareGroupOffsets for an empty group.
-        If it reads these topics again, it starts as a new group would."""
+        If it reads these topics again, it starts as a new group would, without their retries."""
         name = body["group_id"]
         try:
             shard = self._shard(name)
             group = known_group(shard, name)
             _empty(group)
-            rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
-            await deferred_reply(group.save)
+            with self._changing_retries(name):
+                before = group.partitions
+                rows = [await self._forgotten(shard, group, asked["topic_name"]) for asked in body["topics"]]
+                await deferred_reply(group.save)
+                jobs = [JobRange(*tp, 0, MAX_OFFSET) for tp in sorted(before - group.partitions)]
+                await self.groups.retries.discard(group, jobs)
         except GroupError as refused:
             return {"error_code": code_of(refused), "error_message": message_of(refused), "responses": []}
         return {"error_code": 0, "error_message": None, "responses": rows}

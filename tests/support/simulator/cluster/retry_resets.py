@@ -39,6 +39,9 @@ class RetryResetWorld(JobCluster):
                 self.send(topic, ["dependent"] * JOBS, 0.01)
             self._start_workers()
             self.wait("each job has failed", lambda: len({run.job for run in self.runs}) == len(self.jobs))
+            self.run_for(1.0)
+            if any(row.lag for row in self._lag(GROUP) if row.topic in QUEUES):
+                self.fail("a worker does without the retry topic")
             for _ in range(8):
                 self._fail_a_node(0.2)
                 self.run_for(self.rng.uniform(0.05, 0.8))
