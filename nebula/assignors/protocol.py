@@ -74,7 +74,7 @@ class ProtocolReader:
         return found
 
 
-def _string(text: str) -> bytes:
+def _encode_string(text: str) -> bytes:
     data = text.encode()
     return SHORT.pack(len(data)) + data
 
@@ -89,7 +89,7 @@ def _partitions(partitions: Iterable[TopicPartition]) -> bytes:
         topics.setdefault(topic, []).append(partition)
     out = [INT.pack(len(topics))]
     for topic, numbers in topics.items():
-        out += _string(topic), INT.pack(len(numbers)), *(INT.pack(number) for number in numbers)
+        out += _encode_string(topic), INT.pack(len(numbers)), *(INT.pack(number) for number in numbers)
     return b"".join(out)
 
 
@@ -101,7 +101,7 @@ def encode_subscription(subscription: TopicSubscription, assignor: str) -> bytes
         user = _partitions(subscription.owned) + INT.pack(subscription.generation)
     elif assignor == "cooperative-sticky":
         user = INT.pack(subscription.generation)
-    topics = [_string(topic) for topic in sorted(subscription.topics)]
+    topics = [_encode_string(topic) for topic in sorted(subscription.topics)]
     head = SHORT.pack(VERSION) + INT.pack(len(topics)) + b"".join(topics) + _bytes(user)
     return head + _partitions(subscription.owned) + INT.pack(subscription.generation)
 

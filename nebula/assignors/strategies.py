@@ -25,20 +25,20 @@ def uniform_assign(
     free = {
         TopicPartition(topic, number): None for topic in sorted(topics) for number in range(partitions.get(topic, 0))
     }
-    least, more = divmod(len(free), len(members))
+    base_count, more = divmod(len(free), len(members))
     result: dict[str, AssignedPartitions] = {}
     for name in in_order(members):
         held = [tp for tp in sorted(members[name].owned) if tp in free]
-        size = least + (more > 0 and len(held) > least)
-        more -= size > least
+        size = base_count + (more > 0 and len(held) > base_count)
+        more -= size > base_count
         result[name] = held[:size]
         for tp in result[name]:
             del free[tp]
     rest = iter(free)
     for tps in result.values():
-        extra = more > 0 and len(tps) <= least
+        extra = more > 0 and len(tps) <= base_count
         more -= extra
-        tps += islice(rest, max(least + extra - len(tps), 0))
+        tps += islice(rest, max(base_count + extra - len(tps), 0))
     return result
 
 
@@ -54,14 +54,14 @@ def readers_of(topics: Iterable[str], members: Mapping[str, TopicSubscription]) 
     """The subscribers of each topic, in order, omitting topics without any.
     Topics with the same subscribers share one tuple."""
     order = {name: number for number, name in enumerate(in_order(members))}
-    alike: dict[frozenset[str], list[str]] = {}
+    by_subscription: dict[frozenset[str], list[str]] = {}
     for name in order:
-        alike.setdefault(frozenset(members[name].topics), []).append(name)
+        by_subscription.setdefault(frozenset(members[name].topics), []).append(name)
     kinds: dict[str, list[int]] = {topic: [] for topic in sorted(topics)}
-    for kind, subscribed in enumerate(alike):
+    for kind, subscribed in enumerate(by_subscription):
         for topic in filter(kinds.__contains__, subscribed):
             kinds[topic].append(kind)
-    names = list(alike.values())
+    names = list(by_subscription.values())
 
     @cache
     def readers(of: tuple[int, ...]) -> tuple[str, ...]:
@@ -146,14 +146,14 @@ class MemberLoads:
     def __init__(self, names: list[str], readers: Mapping[str, tuple[str, ...]]) -> None:
         self._order = {name: number for number, name in enumerate(names)}
         self._loads = dict.fromkeys(names, 0)
-        self.circle_of = {topic: id(who) for topic, who in readers.items()}
+        self.circle_of = {topic: id(subscribers) for topic, subscribers in readers.items()}
         self.held: dict[str, dict[int, AssignedPartitions]] = {name: {} for name in names}
         """By member, and by each circle that it is in."""
         self._heaps: dict[int, list[tuple[int, int, str]]] = {}
         """Of each circle: (load, order, name). Each member has an entry that is not above its load."""
-        for circle, who in {id(who): who for who in readers.values()}.items():
-            self._heaps[circle] = [(0, self._order[name], name) for name in who]
-            for name in who:
+        for circle, subscribers in {id(subscribers): subscribers for subscribers in readers.values()}.items():
+            self._heaps[circle] = [(0, self._order[name], name) for name in subscribers]
+            for name in subscribers:
                 self.held[name][circle] = []
 
     def give(self, name: str, tp: TopicPartition) -> None:

@@ -221,12 +221,12 @@ def validated(rules: Admission, label: str, batch: memoryview, header: Header, n
             _refuse(label, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
         if rules.compacted:
             _check(label, batch, header, now_ms, None)
-        return _stamped(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
+        return _update_header(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
     if not inspects_records(rules, header, now_ms):
         return header
     bounds = now_ms - rules.before_ms, now_ms + rules.after_ms
     largest = _check(label, batch, header, now_ms, bounds, keys=rules.compacted)
-    return _stamped(batch, header, header.attributes & ~OWN, largest)
+    return _update_header(batch, header, header.attributes & ~OWN, largest)
 
 
 def _check(
@@ -272,7 +272,7 @@ def _refuse(label: str, problems: list[tuple[int, str]], count: int, late: bool)
     )
 
 
-def _stamped(batch: memoryview, header: Header, attributes: int, max_timestamp: int) -> Header:
+def _update_header(batch: memoryview, header: Header, attributes: int, max_timestamp: int) -> Header:
     if (header.attributes, header.max_timestamp) == (attributes, max_timestamp):
         return header
     _ATTRIBUTES.pack_into(batch, 21, attributes)

@@ -184,14 +184,14 @@ def _too_many(pieces: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
     return max(0, len(pieces) - policy.segments) if policy.segments >= 1 else 0
 
 
-def _spared(pieces: SegmentSummaries, due: int, most_bytes: int, needs: NeededOffsets) -> int:
+def _spared(pieces: SegmentSummaries, due: int, max_bytes: int, needs: NeededOffsets) -> int:
     """How many of the first `due` segments are deleted although groups may need some of them (rule 3)."""
     if needs.known and needs.live is None:
         return due
     floor = needs.live if needs.known and needs.live is not None else pieces[0].base
     first = min(due, pieces.count_before(floor))
     kept = sum(pieces.sizes[first:due])
-    while first < due and 0 <= most_bytes < kept:
+    while first < due and 0 <= max_bytes < kept:
         kept -= pieces.sizes[first]
         first += 1
     return first

@@ -122,7 +122,7 @@ def apply_edits(
         elif operation == "append" and name == PAUSED_UNTIL and value is not None:
             after[name] = max(definition.plain(value), after.get(name, definition.default), key=int)
         elif operation in ("append", "subtract") and value is not None:
-            after[name] = _listed(definition, after.get(name, definition.default), operation, value)
+            after[name] = _edit_list(definition, after.get(name, definition.default), operation, value)
         else:
             raise BadConfig(f"Null value not supported for {name}, or unknown operation {operation}")
     return after
@@ -138,7 +138,7 @@ def pause_end_edits(before: Mapping[str, str], after: Mapping[str, str], now_ms:
     return ()
 
 
-def _listed(definition: Definition, current: str, operation: str, value: str) -> str:
+def _edit_list(definition: Definition, current: str, operation: str, value: str) -> str:
     if definition.type != "list":
         raise BadConfig(f"Can't {operation.upper()} to key {definition.name} because its type is not LIST.")
     have, given = ([word.strip() for word in text.split(",") if word.strip()] for text in (current, value))

@@ -104,8 +104,8 @@ def _values(definition: Definition) -> str:
         return _words(f"`{choice}`" for choice in definition.choices)
     if definition.type in ("string", "list"):
         return "any"
-    most = " or more" if definition.high in (INT32_MAX, INT64_MAX) else f" to {definition.high}"
-    return f"{definition.low}{most}"
+    upper_bound = " or more" if definition.high in (INT32_MAX, INT64_MAX) else f" to {definition.high}"
+    return f"{definition.low}{upper_bound}"
 
 
 def _words(words: Iterable[str]) -> str:

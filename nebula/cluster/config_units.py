@@ -27,8 +27,8 @@ def plain_number(name: str, value: str) -> str:
     :raises BadConfig: the value is no number, or has a unit that is unknown or may mean two things.
     """
     if name.endswith(".ms"):
-        return str(_counted(name, value, TIMES, TIME_UNITS_HELP))
-    return str(_counted(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
+        return str(_parse_with_unit(name, value, TIMES, TIME_UNITS_HELP))
+    return str(_parse_with_unit(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
 
 
 def plain_rate(name: str, value: str) -> float:
@@ -43,14 +43,14 @@ def plain_rate(name: str, value: str) -> float:
     except ValueError:
         pass
     if name.endswith("byte_rate"):
-        return _counted(name, value, SIZES, SIZE_UNITS_HELP)
+        return _parse_with_unit(name, value, SIZES, SIZE_UNITS_HELP)
     hint = (
         f"{value.replace('.', '')} or {value.rstrip('0').rstrip('.')}" if thousands else "a number, such as 50 or 0.5"
     )
     raise BadConfig(f"{name}={value}: write {hint}")
 
 
-def _counted(name: str, value: str, units: Mapping[str, int], units_help: str) -> int:
+def _parse_with_unit(name: str, value: str, units: Mapping[str, int], units_help: str) -> int:
     """Parse an integer with an optional unit. Case is ignored, except for M, which in a time might mean months."""
     found = re.fullmatch(r"([+-]?\d[\d_]*)\s*([A-Za-z]*)", value.strip())
     unit = found[2] if found else ""

@@ -82,11 +82,11 @@ class Definition:
 
 
 def _whole(definition: Definition, text: str) -> int:
-    return int(_bounded(definition, _number(int, text, "a whole number" + _unit(definition.name))))
+    return int(_check_bounds(definition, _number(int, text, "a whole number" + _unit(definition.name))))
 
 
 def _real(definition: Definition, text: str) -> float:
-    return _bounded(definition, _number(float, text, "a number"))
+    return _check_bounds(definition, _number(float, text, "a number"))
 
 
 def _number(kind: type[int] | type[float], text: str, what: str) -> int | float:
@@ -101,17 +101,17 @@ def _unit(name: str) -> str:
     return next((f" of {unit}" for ending, unit in UNITS.items() if name.endswith(ending)), "")
 
 
-def _bounded(definition: Definition, value: float) -> float:
+def _check_bounds(definition: Definition, value: float) -> float:
     if not definition.low <= value <= definition.high:  # NaN fails this too
         raise ValueError(f"must be between {definition.low} and {definition.high}")
     return value
 
 
 def _boolean(definition: Definition, text: str) -> bool:
-    return _chosen(definition, text.lower()) == "true"
+    return _check_choice(definition, text.lower()) == "true"
 
 
-def _chosen(definition: Definition, text: str) -> str:
+def _check_choice(definition: Definition, text: str) -> str:
     if definition.check is not None and text not in definition.choices and definition.check(text):
         return text
     if len(definition.choices) == 1 and text not in definition.choices:
@@ -124,13 +124,13 @@ def _chosen(definition: Definition, text: str) -> str:
 def _several(definition: Definition, text: str) -> str:
     words = [word.strip() for word in text.split(",")] if text else []
     for word in words if definition.choices else ():
-        _chosen(definition, word)
+        _check_choice(definition, word)
     return ",".join(dict.fromkeys(words))
 
 
 _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
     "boolean": _boolean,
-    "string": _chosen,
+    "string": _check_choice,
     "list": _several,
     "int": _whole,
     "long": _whole,
@@ -294,12 +294,12 @@ _FIELD_PARSERS: dict[str, Callable[[str], object]] = {
 def _defined(entry: str) -> Definition:
     head, *doc = entry.replace("\n    ", " ").split("\n  ")  # four spaces continue the first line
     name, kind, *rest = head.split()
-    said = dict(each.split("=") for each in rest)
-    if not {"default", "since"} <= said.keys():
+    options = dict(each.split("=") for each in rest)
+    if not {"default", "since"} <= options.keys():
         raise ValueError(f"the config {name} needs default= and since=")
-    default, choices = said.pop("default"), said.pop("choices", "false,true" if kind == "boolean" else "")
+    default, choices = options.pop("default"), options.pop("choices", "false,true" if kind == "boolean" else "")
     fields: dict[str, Any] = {"high": INT32_MAX if kind == "int" else INT64_MAX}
-    fields |= {key: _FIELD_PARSERS[key](text) for key, text in said.items()}
+    fields |= {key: _FIELD_PARSERS[key](text) for key, text in options.items()}
     return Definition(
         name=name,
         type=kind,

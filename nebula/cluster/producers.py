@@ -274,7 +274,7 @@ class ProducerState:
 
     def _flag(self, number: int, flag: int) -> None:
         """Mark in a producer's row whether it has a transaction open."""
-        self.rows[number] = _flagged(self.rows[number], flag)
+        self.rows[number] = _with_transaction_flag(self.rows[number], flag)
 
     def check_end(self, header: Header, ended: TransactionEnd) -> None:
         """Check the end of a transaction before it is appended.
@@ -379,7 +379,10 @@ class ProducerState:
             return _to_json(self.rows)
         if not self.transactions:
             return b"".join((FORMAT, *self.rows.values()))
-        rows = {**self.rows, **{number: _flagged(self.rows[number], 0) for number in self.transactions.open}}
+        rows = {
+            **self.rows,
+            **{number: _with_transaction_flag(self.rows[number], 0) for number in self.transactions.open},
+        }
         return b"".join((FORMAT, *rows.values(), *_transaction_rows(self.transactions.encode())))
 
     @classmethod
@@ -411,7 +414,7 @@ class ProducerState:
         return state
 
 
-def _flagged(row: bytes, flag: int) -> bytes:
+def _with_transaction_flag(row: bytes, flag: int) -> bytes:
     """A producer's row with IN_TRANSACTION, or without."""
     at = PRODUCER.size - 1
     return row[:at] + bytes((row[at] & ~IN_TRANSACTION | flag,)) + row[at + 1 :]

@@ -168,8 +168,8 @@ class TopicManager:
         before = self.by_id.get(topic.topic_id)
         if before is None or len(before.partitions) != len(topic.partitions):
             self.version = next(_VERSIONS)
-        self.leads.subtract(_preferred(before.partitions if before is not None else ()))
-        self.leads.update(_preferred(topic.partitions))
+        self.leads.subtract(_count_preferred_leaders(before.partitions if before is not None else ()))
+        self.leads.update(_count_preferred_leaders(topic.partitions))
         self._put(topic, topic.partitions, topic.own)
         self._keys[collision_key(topic.name)] = topic.name
         for index, info in enumerate(topic.partitions):
@@ -240,7 +240,7 @@ class TopicManager:
     def remove(self, name: str) -> Topic:
         """Forget the topic `name`, which exists."""
         topic, self.version = self.topics.pop(name), next(_VERSIONS)
-        self.leads.subtract(_preferred(topic.partitions))
+        self.leads.subtract(_count_preferred_leaders(topic.partitions))
         del self.by_id[topic.topic_id]
         self.ordinary.discard(topic.topic_id)
         del self._keys[collision_key(name)]
@@ -279,7 +279,7 @@ class TopicManager:
         )
 
 
-def _preferred(partitions: Iterable[PartitionPlacement]) -> Counter[NodeName]:
+def _count_preferred_leaders(partitions: Iterable[PartitionPlacement]) -> Counter[NodeName]:
     return Counter([info.goal[0] for info in partitions])
 
 

@@ -126,7 +126,7 @@ class GossipCluster:
         self.settings = s = settings or GossipSettings()
         self.cluster = cluster
         self.health = LocalHealth(s.worst_health)
-        self._heard = cluster
+        self._seen_cluster = cluster
         """The cluster that this node talks to.
         Without a name of its own it is the first one heard; all others are ignored."""
         self._me = Claim(me, Status.ALIVE, generation)
@@ -135,8 +135,8 @@ class GossipCluster:
         self._rng = rng
         self._now = now
         self._cookies = Cookies(rng, 2 * s.max_members)
-        self._news = Broadcasts(s.retransmit)
-        self._table = Table(s.max_members, s.suspicion_min, s.suspicion_max, self._news.put)
+        self._broadcasts = Broadcasts(s.retransmit)
+        self._table = Table(s.max_members, s.suspicion_min, s.suspicion_max, self._broadcasts.put)
         self._probes: dict[int, Probe] = {}
         self._round: list[NodeName] = []
         self._due = {"probe": now, "join": now, "gossip": now, "pull": now + s.pull_first, "ration": now}
@@ -144,7 +144,7 @@ class GossipCluster:
         self._pull_wait = s.pull_first
         self._pulls_left = s.pulls_per_second
         self._outgoing: list[tuple[bytes, HostPort]] = []
-        self._news.put(self._me)
+        self._broadcasts.put(self._me)
 
     # ── what the caller sees ────────────────────────────────────────────────────────────────────────────────────────
 
@@ -186,9 +186,9 @@ class GossipCluster:
         if name == self.cluster:
             return
         known = [entry.member for entry in self._table.live()]
-        self.cluster = self._heard = name
+        self.cluster = self._seen_cluster = name
         self._table.clear()
-        self._news.clear()
+        self._broadcasts.clear()
         self._probes.clear()
         self._seed_names.clear()
         self._announce(self._me)
@@ -210,7 +210,7 @@ class GossipCluster:
 
     def _announce(self, claim: Claim) -> None:
         self._me = claim
-        self._news.put(claim)
+        self._broadcasts.put(claim)
 
     # ── time ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -223,7 +223,7 @@ class GossipCluster:
             self._shift(gap)
         self._rest = 0.0
         for name in self._table.expire(now, self.settings.dead_kept, self.settings.left_kept):
-            self._news.drop(name)
+            self._broadcasts.drop(name)
         for probe in list(self._probes.values()):
             self._age(probe)
         s = self.settings
@@ -237,15 +237,15 @@ class GossipCluster:
             self._pull_wait = min(s.pull_interval, 2 * self._pull_wait)
             for entry in self._pick(1):
                 self._send(DatagramKind.PULL, entry.member.address, claims=[encode_claim(self._me)])
-        if self._news and self._is_due("gossip", s.gossip_interval):
+        if self._broadcasts and self._is_due("gossip", s.gossip_interval):
             for entry in self._pick(s.fanout):
-                if self._news:
+                if self._broadcasts:
                     self._send(DatagramKind.GOSSIP, entry.member.address)
 
     @property
     def is_calm(self) -> bool:
         """Whether there are other members, none is suspect, and no update or ack is outstanding."""
-        if self._news or self._probes or self.health.score:
+        if self._broadcasts or self._probes or self.health.score:
             return False
         return {entry.status for entry in self._table.live()} == {Status.ALIVE}
 
@@ -338,7 +338,7 @@ class GossipCluster:
         timeout = self.settings.probe_timeout
         if purpose is not Purpose.RELAY:
             timeout = self.health.scale(timeout)
-        patience = timeout if purpose is Purpose.RELAY else 3 * timeout
+        wait_s = timeout if purpose is Purpose.RELAY else 3 * timeout
         probe = Probe(
             nonce=self._rng.getrandbits(64),
             purpose=purpose,
@@ -346,7 +346,7 @@ class GossipCluster:
             address=address,
             asker=asker,
             indirect_at=self._now + timeout,
-            fails_at=self._now + patience,
+            fails_at=self._now + wait_s,
             repeated=repeated,
         )
         self._probes[probe.nonce] = probe
@@ -391,15 +391,15 @@ class GossipCluster:
         )
         head = encode(message)
         size = len(head)
-        fitting: list[bytes] = []
+        included: list[bytes] = []
         for claim in claims:
             if size + len(claim) <= limit:
                 size += len(claim)
-                fitting.append(claim)
+                included.append(claim)
         if news:
-            fitting += self._news.take(limit - size, len(self._table) + 1, MAX_CLAIMS - len(fitting))
+            included += self._broadcasts.take(limit - size, len(self._table) + 1, MAX_CLAIMS - len(included))
         # The head ends with the number of claims, which was 0.
-        data = b"".join((head[:-1], bytes((len(fitting),)), *fitting))
+        data = b"".join((head[:-1], bytes((len(included),)), *included))
         if kind is DatagramKind.PING:
             data = data.ljust(QUESTION_SIZE, b"\0")
         if len(data) <= limit and len(self._outgoing) < MAX_OUTGOING:
@@ -422,24 +422,26 @@ class GossipCluster:
             return
         proved = message.echo == self._cookies.ours(address)
         if message.kind is DatagramKind.ACK:
-            self._acked(message, address, proved)
+            self._on_ack(message, address, proved)
         elif message.kind is DatagramKind.PING:
-            self._pinged(message, address, proved, len(data))
+            self._on_ping(message, address, proved, len(data))
         elif proved:
             self._cookies.remember(address, message.cookie)
             self._absorb(message, address)
             if message.kind is DatagramKind.PING_REQ:
                 self._relay(message, address)
             elif message.kind is DatagramKind.NACK:
-                self._nacked(message)
+                self._on_nack(message)
             elif message.kind is DatagramKind.PULL:
-                self._pulled(address)
+                self._on_pull(address)
 
     def _is_foreign(self, message: Datagram) -> bool:
         """Whether the message comes from another cluster, or from this node itself."""
-        return message.cluster not in ("", self._heard or message.cluster) or message.sender == self._me.member.name
+        return (
+            message.cluster not in ("", self._seen_cluster or message.cluster) or message.sender == self._me.member.name
+        )
 
-    def _pinged(self, message: Datagram, address: HostPort, proved: bool, size: int) -> None:
+    def _on_ping(self, message: Datagram, address: HostPort, proved: bool, size: int) -> None:
         if message.target not in ("", self._me.member.name):
             return
         claims: list[bytes] = []
@@ -459,7 +461,7 @@ class GossipCluster:
             limit=MAX_DATAGRAM if proved else size,
         )
 
-    def _acked(self, message: Datagram, address: HostPort, proved: bool) -> None:
+    def _on_ack(self, message: Datagram, address: HostPort, proved: bool) -> None:
         probe = self._probes.get(message.nonce)
         if probe is None:
             return
@@ -472,12 +474,12 @@ class GossipCluster:
         del self._probes[probe.nonce]
         for known_at in (address, probe.address):  # they differ if we asked a host name, or one of several interfaces
             self._cookies.remember(known_at, message.cookie)
-        self._succeeded(probe, message)
+        self._on_probe_success(probe, message)
         self._absorb(message, address)
         if not message.proved and not probe.repeated:
             self._ping(Purpose.JOIN, message.sender, address, repeated=True)
 
-    def _succeeded(self, probe: Probe, message: Datagram) -> None:
+    def _on_probe_success(self, probe: Probe, message: Datagram) -> None:
         if probe.purpose is Purpose.PROBE:
             self.health.better()
         if probe.purpose is Purpose.JOIN and probe.address in self._seeds:
@@ -491,30 +493,30 @@ class GossipCluster:
         if entry is not None:
             self._ping(Purpose.RELAY, message.target, entry.member.address, asker=(address, message.nonce))
 
-    def _nacked(self, message: Datagram) -> None:
+    def _on_nack(self, message: Datagram) -> None:
         probe = self._probes.get(message.nonce)
         if probe is not None and probe.helpers and message.sender in probe.helpers:
             probe.nacks.add(message.sender)
 
-    def _pulled(self, address: HostPort) -> None:
+    def _on_pull(self, address: HostPort) -> None:
         """Send the full state, in as many datagrams as it takes."""
         if self._pulls_left <= 0:
             return
         self._pulls_left -= 1
         chunk: list[bytes] = []
-        room = MAX_DATAGRAM - QUESTION_SIZE
+        free_bytes = MAX_DATAGRAM - QUESTION_SIZE
         for encoded in (encode_claim(self._me), *(encode_claim(entry.claim()) for entry in self._table)):
-            if len(encoded) > room or len(chunk) == MAX_CLAIMS:
+            if len(encoded) > free_bytes or len(chunk) == MAX_CLAIMS:
                 self._send(DatagramKind.STATE, address, claims=chunk, news=False)
-                chunk, room = [], MAX_DATAGRAM - QUESTION_SIZE
+                chunk, free_bytes = [], MAX_DATAGRAM - QUESTION_SIZE
             chunk.append(encoded)
-            room -= len(encoded)
+            free_bytes -= len(encoded)
         self._send(DatagramKind.STATE, address, claims=chunk, news=False)
 
     def _absorb(self, message: Datagram, address: HostPort) -> None:
         """Take up the claims of a sender whose address is proved.
         One without a cluster is believed only about itself."""
-        self._heard = self._heard or message.cluster
+        self._seen_cluster = self._seen_cluster or message.cluster
         unborn = bool(self.cluster) and not message.cluster
         for claim in message.claims:
             own = claim.member.name == message.sender
@@ -556,27 +558,27 @@ class Broadcasts:
 
     def __init__(self, retransmit: int) -> None:
         self._retransmit = retransmit
-        self._news: dict[NodeName, tuple[int, bytes]] = {}
+        self._broadcasts: dict[NodeName, tuple[int, bytes]] = {}
         """Name → (times sent, the encoded claim)."""
 
     def __bool__(self) -> bool:
-        return bool(self._news)
+        return bool(self._broadcasts)
 
     def put(self, claim: Claim) -> None:
-        self._news[claim.member.name] = (0, encode_claim(claim))
+        self._broadcasts[claim.member.name] = (0, encode_claim(claim))
 
     def drop(self, name: NodeName) -> None:
-        self._news.pop(name, None)
+        self._broadcasts.pop(name, None)
 
     def clear(self) -> None:
-        self._news.clear()
+        self._broadcasts.clear()
 
     def take(self, room: int, members: int, at_most: int = MAX_CLAIMS) -> list[bytes]:
         """The least-sent updates, as many as fit into `room` bytes.
         An update is dropped after its last transmission."""
         limit = self._retransmit * max(1, math.ceil(math.log2(members + 1)))
         taken: list[bytes] = []
-        for name, (sent, encoded) in sorted(self._news.items(), key=lambda item: item[1][0]):
+        for name, (sent, encoded) in sorted(self._broadcasts.items(), key=lambda item: item[1][0]):
             if len(taken) == at_most:
                 break
             if len(encoded) > room:
@@ -584,9 +586,9 @@ class Broadcasts:
             room -= len(encoded)
             taken.append(encoded)
             if sent + 1 >= limit:
-                del self._news[name]
+                del self._broadcasts[name]
             else:
-                self._news[name] = (sent + 1, encoded)
+                self._broadcasts[name] = (sent + 1, encoded)
         return taken
 
 
@@ -599,21 +601,21 @@ class Cookies:
 
     def __init__(self, rng: Random, limit: int) -> None:
         self._secret = rng.getrandbits(256).to_bytes(32, "big")
-        self._most = limit
-        self._theirs: OrderedDict[HostPort, int] = OrderedDict()
-        self.ours = lru_cache(limit)(self._ours)
+        self._limit = limit
+        self._received: OrderedDict[HostPort, int] = OrderedDict()
+        self.ours = lru_cache(limit)(self._own_cookie)
         """The cookie that an address must echo. Never 0, which means none."""
 
-    def _ours(self, address: HostPort) -> int:
+    def _own_cookie(self, address: HostPort) -> int:
         digest = hashlib.blake2b(repr(address).encode(errors="replace"), key=self._secret, digest_size=8).digest()
         return int.from_bytes(digest, "big") | 1
 
     def theirs(self, address: HostPort) -> int:
         """The cookie to echo to `address`; 0 if it has sent none."""
-        return self._theirs.get(address, 0)
+        return self._received.get(address, 0)
 
     def remember(self, address: HostPort, cookie: int) -> None:
-        self._theirs[address] = cookie
-        self._theirs.move_to_end(address)
-        if len(self._theirs) > self._most:
-            self._theirs.popitem(last=False)
+        self._received[address] = cookie
+        self._received.move_to_end(address)
+        if len(self._received) > self._limit:
+            self._received.popitem(last=False)

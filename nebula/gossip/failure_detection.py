@@ -143,10 +143,10 @@ class Table:
     """All other members, by name. `news` is called with every claim that is to be passed on."""
 
     def __init__(self, limit: int, shortest: float, longest: float, news: Callable[[Claim], None]) -> None:
-        self._most = limit
+        self._limit = limit
         self._shortest = shortest
         self._longest = longest
-        self._news = news
+        self._broadcast = news
         self._entries: dict[NodeName, KnownMember] = {}
         self.events: deque[MemberEvent] = deque(maxlen=MAX_EVENTS)
 
@@ -195,7 +195,7 @@ class Table:
         return True
 
     def _has_capacity(self) -> bool:
-        if len(self._entries) < self._most:
+        if len(self._entries) < self._limit:
             return True
         gone = [entry for entry in self._entries.values() if not entry.live]
         if gone:
@@ -212,12 +212,12 @@ class Table:
             others = len(self.live()) - 1
             entry.suspicion = Suspicion(now, self._shortest, self._longest, min(2, others))
             entry.suspicion.confirm(claim.by)
-        self._news(entry.claim(claim.by))
+        self._broadcast(entry.claim(claim.by))
 
     def _confirm(self, entry: KnownMember, claim: Claim) -> None:
         same = claim.status is entry.status is Status.SUSPECT and claim.number == entry.number
         if same and entry.suspicion is not None and entry.suspicion.confirm(claim.by):
-            self._news(entry.claim(claim.by))
+            self._broadcast(entry.claim(claim.by))
 
     def expire(self, now: float, dead_kept: float, left_kept: float) -> list[NodeName]:
         """Declare suspects dead whose time is up. Forget members that are long dead or gone, and return their names."""
@@ -225,10 +225,10 @@ class Table:
             if entry.suspicion is not None and now >= entry.suspicion.deadline():
                 self._adopt_claim(entry, Claim(entry.member, Status.DEAD, entry.number), now)
         kept = {Status.DEAD: dead_kept, Status.LEFT: left_kept}
-        over = [n for n, e in self._entries.items() if not e.live and now - e.since > kept[e.status]]
-        for name in over:
+        expired = [n for n, e in self._entries.items() if not e.live and now - e.since > kept[e.status]]
+        for name in expired:
             del self._entries[name]
-        return over
+        return expired
 
     def shift(self, by: float) -> None:
         """Move all deadlines by `by` seconds, because the process was stopped or its clock was set."""

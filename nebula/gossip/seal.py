@@ -73,7 +73,7 @@ class Seal:
         self._began = began
         self._count = 0
         self._rng = rng
-        self._heard: OrderedDict[int, HeardSender] = OrderedDict()
+        self._senders: OrderedDict[int, HeardSender] = OrderedDict()
         self.use(keys)
 
     def use(self, keys: Sequence[bytes]) -> None:
@@ -102,13 +102,13 @@ class Seal:
         return inside[_HEAD.size :] if self._is_new(sender, began, count, now) else None
 
     def _is_new(self, sender: int, began: int, count: int, now: float) -> bool:
-        known = self._heard.get(sender)
+        known = self._senders.get(sender)
         if known is None or began > known.began or (began < known.began and now - known.at > SILENCE):
-            known = self._heard[sender] = HeardSender(began, count, 0, now)
+            known = self._senders[sender] = HeardSender(began, count, 0, now)
         if began < known.began or not known.take(count):
             return False
         known.at = now
-        self._heard.move_to_end(sender)
-        if len(self._heard) > MAX_SENDERS:
-            self._heard.popitem(last=False)
+        self._senders.move_to_end(sender)
+        if len(self._senders) > MAX_SENDERS:
+            self._senders.popitem(last=False)
         return True

@@ -45,7 +45,7 @@ def convert_message(data: memoryview) -> list[bytearray]:
     """The batches for one message: one for each run of consecutive offsets. :raises InvalidBatch: it is corrupt."""
     try:
         outer = _message(data)
-        messages = list(_unwrapped(outer)) if outer.attributes & CODEC_MASK else [outer]
+        messages = list(_inner_messages(outer)) if outer.attributes & CODEC_MASK else [outer]
     except struct.error as bad:
         raise InvalidBatch(f"a message of format v0 or v1 is malformed: {bad}") from None
     time_type = outer.attributes & LOG_APPEND_TIME if outer.magic else 0
@@ -96,7 +96,7 @@ def _field(data: memoryview, at: int) -> tuple[bytes | None, int]:
     return (None, at) if size < 0 else (bytes(data[at : at + size]), at + size)
 
 
-def _unwrapped(wrapper: LegacyMessage) -> Iterator[LegacyMessage]:
+def _inner_messages(wrapper: LegacyMessage) -> Iterator[LegacyMessage]:
     """The messages inside a compressed one, with absolute offsets."""
     packed = wrapper.value or b""
     if not wrapper.magic and packed.startswith(LZ4_HEADER[:-1]):

@@ -150,17 +150,21 @@ def access_of_writers(of_letters: Sequence[TopicRule], of_target: Sequence[Topic
     """Compare the ACLs of a dead letter topic with those of a letter's origin."""
     every = [*of_letters, *of_target]
     callers = product({each.principal for each in every}, {each.host for each in every})
-    others = [who for who in callers if _may(who, "write", of_letters) and not _may(who, "write", of_target)]
+    others = [
+        caller for caller in callers if _may(caller, "write", of_letters) and not _may(caller, "write", of_target)
+    ]
     if not others:
         return WriterAccess.WRITE
-    return WriterAccess.READ if all(_may(who, "read", of_target) for who in others) else WriterAccess.NONE
+    return WriterAccess.READ if all(_may(caller, "read", of_target) for caller in others) else WriterAccess.NONE
 
 
-def _may(who: tuple[str, str], operation: str, rules: Sequence[TopicRule]) -> bool:
+def _may(caller: tuple[str, str], operation: str, rules: Sequence[TopicRule]) -> bool:
     return {True} == {
         each.allow
         for each in rules
-        if each.principal in (who[0], "User:*") and each.host in (who[1], "*") and each.operation in (operation, "all")
+        if each.principal in (caller[0], "User:*")
+        and each.host in (caller[1], "*")
+        and each.operation in (operation, "all")
     }
 
 

@@ -111,7 +111,7 @@ def format_line(
 def unknown_fields(line: bytes) -> set[str] | None:
     """The fields of a line that records do not have. None if the line is not an object that has a value."""
     with suppress(ValueError, RecursionError):
-        names = {name for name, _source in members(_decoded(line))}
+        names = {name for name, _source in members(_decode_line(line))}
         return names - FIELDS if "value" in names else None
     return None
 
@@ -125,7 +125,7 @@ def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
     if not line.strip():
         return None
     try:
-        row = _fields(_decoded(line))
+        row = _fields(_decode_line(line))
         headers = list(islice(_headers(row.get("headers", "null"), normalize), MAX_HEADERS + 1))
         key_source = row.get("key", "null")
         key, value = _bytes(key_source, normalize), _bytes(row["value"], normalize)
@@ -143,7 +143,7 @@ def parse_line(line: bytes, normalize: bool = False) -> RecordLine | None:
     return RecordLine(key, value, headers, partition, timestamp, frozenset(row), has_json_key)
 
 
-def _decoded(line: bytes) -> str:
+def _decode_line(line: bytes) -> str:
     if b"\0" in line:
         raise ValueError(
             "it contains zero bytes, so it may be UTF-16 without a byte-order mark; save the file as UTF-8"
@@ -172,7 +172,7 @@ def _fields(text: str) -> dict[str, str]:
     return row
 
 
-def _unquoted(source: str) -> str:
+def _unquote(source: str) -> str:
     """The content of a JSON string, or the source text of any other value."""
     return str(json.loads(source)) if source.startswith('"') else source
 
@@ -181,7 +181,7 @@ def _bytes(source: str, normalize: bool) -> bytes | None:
     if source == "null":
         return None
     if source.startswith('"'):
-        return from_text(_unquoted(source))
+        return from_text(_unquote(source))
     return (normalized(source) if normalize else source).encode()
 
 
@@ -194,7 +194,7 @@ def _utf8(text: str) -> bytes:
 
 def _headers(source: str, normalize: bool) -> Iterator[tuple[str, bytes | None]]:
     """Headers from an object or an array of pairs. Either may be inside a string, as in a cell of a CSV file."""
-    source = _unquoted(source).strip(WHITESPACE)
+    source = _unquote(source).strip(WHITESPACE)
     if source in ("null", ""):
         return
     if not source.startswith(("{", "[")):
@@ -213,13 +213,13 @@ def _header_pair(source: str) -> tuple[str, str]:
     match list(islice(members(source), 3)) if source.startswith(("{", "[")) else None:
         case [("", name), ("", value)] | [("name", name), ("value", value)] | [("value", value), ("name", name)]:
             if name != "null" and not name.startswith(("{", "[")):
-                return _unquoted(name), value
+                return _unquote(name), value
     raise ValueError(f"its headers contain {source[:40]!r}, which is not a [name, value] pair")
 
 
 def _number(source: str) -> Decimal | None:
     """A number, also one that is quoted or written as 3.0: pandas does that in columns with gaps."""
-    text = _unquoted(source)
+    text = _unquote(source)
     return Decimal(text) if NUMBER.fullmatch(text) else None
 
 
@@ -238,7 +238,7 @@ def _timestamp(source: str, is_copy: bool) -> int | None:
     :param is_copy: the line has an offset, so it is a copy of a stored record,
         and keeps a time that looks like seconds.
     """
-    date = _date_ms(_unquoted(source)) if source.startswith('"') else None
+    date = _date_ms(_unquote(source)) if source.startswith('"') else None
     if date is not None:
         if date < 0:
             raise ValueError(f"its timestamp is {source[:40]}, before 1970")

@@ -145,35 +145,35 @@ class RegistryCall:
             )
         return found
 
-    def _asked(self, name: str, usual: str = "") -> str:
+    def _query_parameter(self, name: str, usual: str = "") -> str:
         return self._request.query.get(name, [usual])[-1]
 
     def _flag(self, name: str) -> bool:
-        return self._asked(name).lower() == "true"
+        return self._query_parameter(name).lower() == "true"
 
-    def _page(self, rows: Iterable[T], most: int = HIGHEST) -> list[T]:
-        offset, limit = (_number(self._asked(name)) or 0 for name in ("offset", "limit"))
-        return list(islice(rows, offset, offset + min(limit or most, most)))
+    def _page(self, rows: Iterable[T], maximum: int = HIGHEST) -> list[T]:
+        offset, limit = (_number(self._query_parameter(name)) or 0 for name in ("offset", "limit"))
+        return list(islice(rows, offset, offset + min(limit or maximum, maximum)))
 
     def _body(self) -> dict[str, Any]:
         try:
-            said = read_json(self._request.body)
-            compact_json(said).encode()
+            argument = read_json(self._request.body)
+            compact_json(argument).encode()
         except ValueError as wrong:
             raise RegistryRefusal(400, f"The request is not valid JSON: {wrong}") from None
-        if not isinstance(said, dict):
+        if not isinstance(argument, dict):
             raise RegistryRefusal(422, "The request is not a JSON object")
-        return said
+        return argument
 
-    def _qualified(self, said: str) -> str:
-        context, name = context_of(said)
-        return qualified_subject(context if said.startswith((":.", ":*:")) else self._context, name)
+    def _qualify_subject(self, argument: str) -> str:
+        context, name = context_of(argument)
+        return qualified_subject(context if argument.startswith((":.", ":*:")) else self._context, name)
 
-    def _subject(self, said: str, operation: str = "") -> str:
+    def _subject(self, argument: str, operation: str = "") -> str:
         """Resolve a subject name, and check the permission for it."""
-        subject = self._unaliased(self._qualified(said))
+        subject = self._unaliased(self._qualify_subject(argument))
         if operation:
-            self._need(operation, subject)
+            self._require_permission(operation, subject)
         return subject
 
     def _unaliased(self, subject: str) -> str:
@@ -196,7 +196,7 @@ class RegistryCall:
         ):
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
 
-    def _need(self, operation: str, subject: str) -> None:
+    def _require_permission(self, operation: str, subject: str) -> None:
         if not self._permissions.may(operation, topic_of(subject)):
             raise RegistryRefusal(40301, self._permissions.denied(operation, topic_of(subject)))
 
@@ -228,7 +228,7 @@ class SubjectCall(RegistryCall):
     def _unaliased(self, subject: str) -> str:
         return self._store.unaliased(subject)
 
-    def _namesakes(self, subject: str) -> list[str]:
+    def _candidate_subjects(self, subject: str) -> list[str]:
         """The subjects in which to search for a version.
         A request without a context also finds the subject in other contexts."""
         return [subject] if self._named_context else self._store.namesakes(subject)
@@ -245,12 +245,12 @@ class SubjectCall(RegistryCall):
                 return
             seen |= {each[:2] for each in level}
             level = [each for each in self._store.referring(level) if each[:2] not in seen]
-        self._need("DESCRIBE", subject)
+        self._require_permission("DESCRIBE", subject)
 
-    def _content(self, subject: str, said: dict[str, Any]) -> dict[str, Any]:
+    def _content(self, subject: str, argument: dict[str, Any]) -> dict[str, Any]:
         """The schema in a request. References to the latest version get its number."""
         try:
-            content = content_of(said | {part: normal(said.get(part)) for part, normal in NORMAL_FORMS.items()})
+            content = content_of(argument | {part: normal(argument.get(part)) for part, normal in NORMAL_FORMS.items()})
         except ValueError as wrong:
             raise RegistryRefusal(42201, f"Invalid schema: {wrong}") from None
         for each, (_name, there, version) in zip(
@@ -266,9 +266,9 @@ class SubjectCall(RegistryCall):
     async def _version_response(self, found: SchemaVersion, *left_out: str) -> dict[str, Any]:
         """A version as a response has it, in the format that the request asks for."""
         response = {name: each for name, each in _response(found).items() if name not in left_out}
-        if (found.kind, self._asked("format")) in (("PROTOBUF", "serialized"), ("AVRO", "resolved")):
+        if (found.kind, self._query_parameter("format")) in (("PROTOBUF", "serialized"), ("AVRO", "resolved")):
             response["schema"] = await self._parse(
-                self._asked("format"), self._store.text(found.subject, found.content)
+                self._query_parameter("format"), self._store.text(found.subject, found.content)
             )
         return response
 
@@ -278,11 +278,12 @@ class SubjectCall(RegistryCall):
             raise RegistryRefusal(40401, f"Subject '{subject}' not found.")
         return found
 
-    def _one(self, subject: str, said: str, deleted: bool) -> SchemaVersion:
-        number, latest = _number(said), said.lower() in ("latest", "-1")
+    def _one(self, subject: str, argument: str, deleted: bool) -> SchemaVersion:
+        number, latest = _number(argument), argument.lower() in ("latest", "-1")
         if not number and not latest:
             text = (
-                f"The specified version '{said}' is not a valid version id. It must be a positive integer, or latest."
+                f"The specified version '{argument}' is not a valid version id. "
+                "It must be a positive integer, or latest."
             )
             raise RegistryRefusal(42202, text)
         found = [each for each in self._all(subject, deleted) if latest or each.version == number]
@@ -290,26 +291,26 @@ class SubjectCall(RegistryCall):
             raise RegistryRefusal(40402, f"Version {number} not found.")
         return ([each for each in found if not each.deleted] or found)[-1]
 
-    def _read_one(self, said: str, version: str) -> SchemaVersion:
-        subject, number = self._subject(said), _number(version)
+    def _read_one(self, argument: str, version: str) -> SchemaVersion:
+        subject, number = self._subject(argument), _number(version)
         having = (
             each
-            for each in self._namesakes(subject)
+            for each in self._candidate_subjects(subject)
             if any(number in (None, one.version) for one in self._store.versions(each, self._flag("deleted")))
         )
         subject = next(having, subject)
         self._readable(subject, self._store.subjects.get(subject, {}).get(number or 0))
         return self._one(subject, version, self._flag("deleted"))
 
-    def _named(self, name: int | str | None, said: str) -> list[SchemaVersion]:
-        found = self._store.named(name, self._subject(self._asked("subject"))) if name is not None else []
+    def _find_schema(self, name: int | str | None, argument: str) -> list[SchemaVersion]:
+        found = self._store.named(name, self._subject(self._query_parameter("subject"))) if name is not None else []
         if not found:
-            raise RegistryRefusal(40403, f"Schema {said} not found")
+            raise RegistryRefusal(40403, f"Schema {argument} not found")
         try:
             self._readable(found[0].subject, *found)
         except RegistryRefusal:  # counting through the ids must not list the topics that are hidden
             raise RegistryRefusal(
-                40301, f"Schema {said} requires the DESCRIBE permission on a topic that uses it"
+                40301, f"Schema {argument} requires the DESCRIBE permission on a topic that uses it"
             ) from None
         return found
 
@@ -322,8 +323,10 @@ class SubjectCall(RegistryCall):
             if (each.deleted if only else deleted or not each.deleted) and self._sees(each.subject)
         ]
 
-    def _prefixed(self, usual: str) -> list[str]:
-        context, start = context_of(self._qualified(self._asked("subjectPrefix", "" if self._named_context else usual)))
+    def _subjects_with_prefix(self, usual: str) -> list[str]:
+        context, start = context_of(
+            self._qualify_subject(self._query_parameter("subjectPrefix", "" if self._named_context else usual))
+        )
         named = ((subject, *context_of(subject)) for subject in sorted(self._store.subjects))
         return [subject for subject, within, name in named if context in ("*", within) and name.startswith(start)]
 
@@ -333,7 +336,9 @@ class SubjectCall(RegistryCall):
     async def _schemas(self) -> Any:
         first = -1 if self._flag("latestOnly") else 0
         found = (
-            each for subject in self._prefixed("") for each in self._shown(self._store.versions(subject, True))[first:]
+            each
+            for subject in self._subjects_with_prefix("")
+            for each in self._shown(self._store.versions(subject, True))[first:]
         )
         page = self._page(found, 1000)
         if sum(each.size for each in page) > MAX_LISTED_BYTES:
@@ -348,53 +353,55 @@ class SubjectCall(RegistryCall):
             _response(each) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {}) for each in page
         ]
 
-    async def _by_id(self, said: str) -> Any:
-        found = self._named(_number(said), said)
+    async def _by_id(self, argument: str) -> Any:
+        found = self._find_schema(_number(argument), argument)
         highest = {"maxId": self._store.last_ids[context_of(found[0].subject)[0]]} if self._flag("fetchMaxId") else {}
         return await self._one_of(found) | highest
 
-    async def _by_guid(self, said: str) -> Any:
-        return await self._one_of(self._named(said.lower(), said))
+    async def _by_guid(self, argument: str) -> Any:
+        return await self._one_of(self._find_schema(argument.lower(), argument))
 
     async def _one_of(self, versions: list[SchemaVersion]) -> dict[str, Any]:
         """The schema of these versions.
         It names one that the caller may see, and prefers the subject that was asked for."""
-        asked = self._subject(self._asked("subject"))
+        asked = self._subject(self._query_parameter("subject"))
         visible = [each for each in versions if self._sees(each.subject)]
         found = min(visible or versions, key=lambda each: (each.subject != asked, each.deleted))
         return await self._version_response(found, "id", *(() if visible else ("subject", "version", "ts", "deleted")))
 
-    async def _text_by_id(self, said: str) -> Any:
-        return (await self._by_id(said))["schema"]
+    async def _text_by_id(self, argument: str) -> Any:
+        return (await self._by_id(argument))["schema"]
 
-    async def _subjects_of(self, said: str) -> Any:
-        return self._page(sorted({each.subject for each in self._shown(self._named(_number(said), said))}))
+    async def _subjects_of(self, argument: str) -> Any:
+        return self._page(
+            sorted({each.subject for each in self._shown(self._find_schema(_number(argument), argument))})
+        )
 
-    async def _versions_of(self, said: str) -> Any:
-        found = sorted(each[:2] for each in self._shown(self._named(_number(said), said)))
+    async def _versions_of(self, argument: str) -> Any:
+        found = sorted(each[:2] for each in self._shown(self._find_schema(_number(argument), argument)))
         return self._page({"subject": subject, "version": version} for subject, version in found)
 
     async def _subjects(self) -> Any:
-        found = [each for each in self._prefixed(":*:") if self._shown(self._store.subjects[each].values())]
+        found = [each for each in self._subjects_with_prefix(":*:") if self._shown(self._store.subjects[each].values())]
         return self._page(each for each in found if not (self._flag("deletedOnly") and self._store.versions(each)))
 
-    async def _versions(self, said: str) -> Any:
-        found = self._all(self._subject(said, "DESCRIBE"), self._flag("deleted") or self._flag("deletedOnly"))
+    async def _versions(self, argument: str) -> Any:
+        found = self._all(self._subject(argument, "DESCRIBE"), self._flag("deleted") or self._flag("deletedOnly"))
         return self._page(each.version for each in self._shown(found))
 
-    async def _version(self, said: str, version: str) -> Any:
-        return await self._version_response(self._read_one(said, version))
+    async def _version(self, argument: str, version: str) -> Any:
+        return await self._version_response(self._read_one(argument, version))
 
-    async def _text(self, said: str, version: str) -> Any:
-        return (await self._version(said, version))["schema"]
+    async def _text(self, argument: str, version: str) -> Any:
+        return (await self._version(argument, version))["schema"]
 
-    async def _referrers(self, said: str, version: str) -> Any:
-        found = self._one(self._subject(said, "DESCRIBE"), version, True)
+    async def _referrers(self, argument: str, version: str) -> Any:
+        found = self._one(self._subject(argument, "DESCRIBE"), version, True)
         return self._page(sorted({each.id for each in self._store.referring([found]) if not each.deleted}))
 
-    async def _having(self, said: str) -> Any:
+    async def _having(self, argument: str) -> Any:
         wanted = dict(zip(self._request.query.get("key", ()), self._request.query.get("value", ()), strict=False))
-        for each in reversed(self._all(self._subject(said, "DESCRIBE"), self._flag("deleted"))):
+        for each in reversed(self._all(self._subject(argument, "DESCRIBE"), self._flag("deleted"))):
             if all(property_of(each.content, name) == value for name, value in wanted.items()):
                 return await self._version_response(each)
         raise RegistryRefusal(40403, "Schema not found")
@@ -402,7 +409,7 @@ class SubjectCall(RegistryCall):
     async def _contexts(self) -> Any:
         noted = {name for kind, name in self._store.settings if kind == "CONTEXT"}
         found = {DEFAULT, *noted, *(context_of(each)[0] for each in self._store.subjects)}
-        prefix = self._asked("contextPrefix").strip(":").removeprefix(".")
+        prefix = self._query_parameter("contextPrefix").strip(":").removeprefix(".")
         return self._page(sorted(each for each in found if each[1:].startswith(prefix)))
 
     # ── schemas that are sent ───────────────────────────────────────────────────────────────────────────────────────
@@ -447,16 +454,16 @@ class SubjectCall(RegistryCall):
         new = self._store.text(subject, content)
         for each in reversed([] if level == "NONE" else earlier if level.endswith("TRANSITIVE") else earlier[-1:]):
             old, found = self._store.text(subject, each.content), list[str]()
-            ways: list[tuple[SchemaText, SchemaText, str]] = [
+            directions: list[tuple[SchemaText, SchemaText, str]] = [
                 *[(new, old, f"The new schema cannot read version {each.version}")] * (not level.startswith("FORWARD")),
                 *[(old, new, f"Version {each.version} cannot read the new schema")]
                 * (not level.startswith("BACKWARD")),
             ]
-            for reader, writer, who in ways:
+            for reader, writer, description in directions:
                 for kind, text in await self._parse(
                     "compare", reader, writer, config.get("compatibilityPolicy") == "LENIENT"
                 ):
-                    found.append(_reason(kind, f"{who}. {text}"))
+                    found.append(_reason(kind, f"{description}. {text}"))
             if found:
                 return [*found, f"{{oldSchemaVersion: {each.version}}}", f"{{compatibility: '{level}'}}"]
         return []
@@ -475,9 +482,11 @@ class SubjectCall(RegistryCall):
                 for name in sorted(reserved_names(latest.content) - reserved):
                     raise RegistryRefusal(42201, f"Invalid schema: the name {name} must stay reserved")
 
-    async def _look_up(self, said: str) -> Any:
-        subject = self._subject(said, "DESCRIBE")
-        existing = [each for each in self._namesakes(subject) if self._store.versions(each, self._flag("deleted"))]
+    async def _look_up(self, argument: str) -> Any:
+        subject = self._subject(argument, "DESCRIBE")
+        existing = [
+            each for each in self._candidate_subjects(subject) if self._store.versions(each, self._flag("deleted"))
+        ]
         self._all(next(iter(existing), subject), self._flag("deleted"))
         for each in existing:
             try:
@@ -490,8 +499,8 @@ class SubjectCall(RegistryCall):
                 return await self._version_response(same)
         raise RegistryRefusal(40403, "Schema not found")
 
-    async def _check(self, said: str, version: str = "") -> Any:
-        subject = self._subject(said, "DESCRIBE")
+    async def _check(self, argument: str, version: str = "") -> Any:
+        subject = self._subject(argument, "DESCRIBE")
         earlier = self._store.versions(subject)
         if not earlier and _number(version):
             raise RegistryRefusal(40402, f"Version {version} not found.")
@@ -499,7 +508,7 @@ class SubjectCall(RegistryCall):
             earlier = [self._one(subject, version, False)]
         sent = self._content(subject, self._body())
         content, same = await self._spelt(subject, sent)
-        content = self._completed(subject, content)
+        content = self._with_inherited_fields(subject, content)
         try:
             if same is None:
                 await self._validate(subject, content | {"schema": sent["schema"]})
@@ -510,7 +519,7 @@ class SubjectCall(RegistryCall):
             found = [_reason("INVALID_SCHEMA", str(refused))]
         return {"is_compatible": not found} | ({"messages": found} if self._flag("verbose") else {})
 
-    def _completed(self, subject: str, content: dict[str, Any]) -> dict[str, Any]:
+    def _with_inherited_fields(self, subject: str, content: dict[str, Any]) -> dict[str, Any]:
         """A schema with the metadata and rules of the latest version if it has none,
         and with those of the subject's config."""
         before = next((each.content for each in self._store.versions(subject)[-1:]), {})
@@ -530,15 +539,15 @@ class SubjectCall(RegistryCall):
             return body | {name: latest[0].content.get(name) for name in ("schema", "schemaType", "references")}
         return body
 
-    async def _register(self, said: str) -> Any:
-        subject = self._subject(said, "WRITE")
+    async def _register(self, argument: str) -> Any:
+        subject = self._subject(argument, "WRITE")
         body = self._to_register(subject)
         number, version = (_given(body, name) for name in ("id", "version"))
         self._check_subject_name(subject)
         sent = self._content(subject, body)
         config = self._setting("CONFIG", subject)
         if not number and any(config.get(name) for name, kind in CONFIGS.items() if kind is dict):
-            sent = with_version(self._completed(subject, sent), None)
+            sent = with_version(self._with_inherited_fields(subject, sent), None)
         content, same = await self._spelt(subject, sent)
         if same is not None and number in (0, same.id) and version in (0, same.version):
             return await self._version_response(same, "subject", "ts", "deleted")
@@ -573,7 +582,7 @@ class SubjectCall(RegistryCall):
         """
         if named not in (0, following):
             raise RegistryRefusal(42201, "Invalid schema: its version is not one more than the previous version")
-        content = self._completed(subject, content)
+        content = self._with_inherited_fields(subject, content)
         return with_version(content, following) if named or property_of(content, VERSION) is not None else content
 
     def _add(self, new: SchemaVersion) -> None:
@@ -597,11 +606,11 @@ class SubjectCall(RegistryCall):
         """Check that the versions can be deleted.
         A referenced version must stay as long as its referrer can be looked up by ID."""
         self._writable(subject)
-        going, permanent = {each[:2] for each in versions}, self._flag("permanent")
+        deleting, permanent = {each[:2] for each in versions}, self._flag("permanent")
         found = [
             each.id
             for each in self._store.referring(versions)
-            if each[:2] not in going and (permanent or not each.deleted)
+            if each[:2] not in deleting and (permanent or not each.deleted)
         ]
         if found:
             raise RegistryRefusal(
@@ -619,8 +628,8 @@ class SubjectCall(RegistryCall):
             self._store.record(kind, subject, None) for kind in USUAL if (kind, subject) in self._store.settings
         ]
 
-    async def _delete_subject(self, said: str) -> Any:
-        subject, permanent = self._subject(said, "DELETE"), self._flag("permanent")
+    async def _delete_subject(self, argument: str) -> Any:
+        subject, permanent = self._subject(argument, "DELETE"), self._flag("permanent")
         versions, living = self._all(subject, True), self._store.versions(subject)
         if permanent and living:
             raise RegistryRefusal(40405, f"Subject '{subject}' was not deleted first before being permanently deleted")
@@ -638,8 +647,8 @@ class SubjectCall(RegistryCall):
             )
         return [each.version for each in living or versions]
 
-    async def _delete_version(self, said: str, version: str) -> Any:
-        subject, permanent = self._subject(said, "DELETE"), self._flag("permanent")
+    async def _delete_version(self, argument: str, version: str) -> Any:
+        subject, permanent = self._subject(argument, "DELETE"), self._flag("permanent")
         found = self._one(subject, version, permanent or bool(_number(version)))
         name = f"Subject '{subject}' Version {found.version}"
         if permanent and not found.deleted:
@@ -657,9 +666,9 @@ class SubjectCall(RegistryCall):
             )
         return found.version
 
-    async def _delete_context(self, said: str) -> Any:
-        context = "." + said.strip(":").removeprefix(".")
-        self._need("ALTER_CONFIGS", "")
+    async def _delete_context(self, argument: str) -> Any:
+        context = "." + argument.strip(":").removeprefix(".")
+        self._require_permission("ALTER_CONFIGS", "")
         if any(context_of(each)[0] == context for each in self._store.subjects):
             raise RegistryRefusal(42211, f"The specified context '{context}' is not empty.")
         if ("CONTEXT", context) in self._store.settings:
@@ -669,8 +678,8 @@ class SubjectCall(RegistryCall):
 class SettingCall(RegistryCall):
     """A request that reads or changes a config or a mode."""
 
-    def _get(self, kind: str, said: str, operation: str = "") -> tuple[str, dict[str, Any]]:
-        subject = self._subject(said, operation or ("DESCRIBE" if context_of(said)[1] else ""))
+    def _get(self, kind: str, argument: str, operation: str = "") -> tuple[str, dict[str, Any]]:
+        subject = self._subject(argument, operation or ("DESCRIBE" if context_of(argument)[1] else ""))
         if (
             subject not in ("", GLOBAL)
             and (kind, subject) not in self._store.settings
@@ -682,20 +691,20 @@ class SettingCall(RegistryCall):
             )
         return subject, self._setting(kind, subject)
 
-    async def _get_config(self, said: str = "") -> Any:
-        return self._get("CONFIG", said)[1]
+    async def _get_config(self, argument: str = "") -> Any:
+        return self._get("CONFIG", argument)[1]
 
-    async def _get_mode(self, said: str = "") -> Any:
-        return self._get("MODE", said)[1]
+    async def _get_mode(self, argument: str = "") -> Any:
+        return self._get("MODE", argument)[1]
 
-    async def _delete_config(self, said: str = "") -> Any:
-        subject, before = self._get("CONFIG", said, "ALTER_CONFIGS")
+    async def _delete_config(self, argument: str = "") -> Any:
+        subject, before = self._get("CONFIG", argument, "ALTER_CONFIGS")
         self._writable(subject)
         self.records.append(self._store.record("CONFIG", subject, None))
         return before
 
-    async def _delete_mode(self, said: str = "") -> Any:
-        subject, before = self._get("MODE", said, "ALTER_CONFIGS")
+    async def _delete_mode(self, argument: str = "") -> Any:
+        subject, before = self._get("MODE", argument, "ALTER_CONFIGS")
         scopes = [subject]
         context, name = context_of(subject)
         if self._flag("recursive") and not name:
@@ -704,8 +713,8 @@ class SettingCall(RegistryCall):
         self.records += [self._store.record("MODE", each, None) for each in scopes]
         return before
 
-    async def _put_config(self, said: str = "") -> Any:
-        subject, body = self._subject(said, "ALTER_CONFIGS"), self._body()
+    async def _put_config(self, argument: str = "") -> Any:
+        subject, body = self._subject(argument, "ALTER_CONFIGS"), self._body()
         if body.get("compatibility") is None and "compatibilityLevel" in body:
             body["compatibility"] = body["compatibilityLevel"]
         changes = {
@@ -724,13 +733,13 @@ class SettingCall(RegistryCall):
         self.records.append(self._store.record("CONFIG", subject, config))
         return without_record_keys(changes)
 
-    async def _put_mode(self, said: str = "") -> Any:
-        subject, mode = self._subject(said, "ALTER_CONFIGS"), str(self._body().get("mode")).upper()
+    async def _put_mode(self, argument: str = "") -> Any:
+        subject, mode = self._subject(argument, "ALTER_CONFIGS"), str(self._body().get("mode")).upper()
         if mode not in MODES:
             raise RegistryRefusal(42204, f"Invalid mode. Valid values are {', '.join(MODES)}")
         self._check_subject_name(subject)
         if mode == "IMPORT":
-            self._need("ALTER_CONFIGS", "")  # a client that chooses IDs could exhaust them
+            self._require_permission("ALTER_CONFIGS", "")  # a client that chooses IDs could exhaust them
         if mode == "IMPORT" and self._setting("MODE", subject)["mode"] != mode and not self._flag("force"):
             there = (each.subject for each in self._store.everything() if not each.deleted)
             if any(subject in (each, qualified_subject(context_of(each)[0], ""), GLOBAL) for each in there):
@@ -746,16 +755,16 @@ def topic_of(subject: str) -> str | None:
     return re.sub(r"(?<=.)-(key|value)$", "", context_of(subject)[1]) or None
 
 
-def _number(said: str) -> int | None:
-    return int(said) if re.fullmatch(r"[0-9]{1,10}", said) and int(said) <= HIGHEST else None
+def _number(argument: str) -> int | None:
+    return int(argument) if re.fullmatch(r"[0-9]{1,10}", argument) and int(argument) <= HIGHEST else None
 
 
 def _given(body: dict[str, Any], name: str) -> int:
     """An id or a version that a request names; 0 if it leaves that to the registry."""
-    said = body.get(name) or 0
-    if type(said) is not int or said > HIGHEST:
+    argument = body.get(name) or 0
+    if type(argument) is not int or argument > HIGHEST:
         raise RegistryRefusal(42201, f"Invalid schema: its {name} must be a number no greater than {HIGHEST}")
-    return max(0, said)
+    return max(0, argument)
 
 
 def _response(version: SchemaVersion) -> dict[str, Any]:

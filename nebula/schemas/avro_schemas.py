@@ -181,7 +181,7 @@ class AvroSchema:
 
     def resolved(self, value: Any) -> Any:
         """A value that was decoded with another version, with the field names and defaults of this one."""
-        return _resolved(value, self._root)
+        return _apply_reader_type(value, self._root)
 
     @cached_property
     def _for_decoding(self) -> Any:
@@ -228,18 +228,18 @@ class AvroParser:
     def link(self, root: AvroType) -> AvroType:
         """Replace all references and repeated definitions by the first definition, and return `root` after that."""
         for each in self._types:
-            each.parts = [self._linked(part) for part in each.parts]
+            each.parts = [self._resolve_reference(part) for part in each.parts]
             for member in each.fields:
-                member.type = self._linked(member.type)
+                member.type = self._resolve_reference(member.type)
         for each in self._types:
             if each.kind == "union":
                 refuse_duplicates("a union has the type", (part.full_name or part.kind for part in each.parts))
-            elif each.kind in NAMED and each is not self._linked(each):
-                if self._signature(each) != self._signature(self._linked(each)):
+            elif each.kind in NAMED and each is not self._resolve_reference(each):
+                if self._signature(each) != self._signature(self._resolve_reference(each)):
                     raise ValueError(f"{each.full_name} is defined twice, in different ways")
-        return self._linked(root)
+        return self._resolve_reference(root)
 
-    def _linked(self, source: AvroType) -> AvroType:
+    def _resolve_reference(self, source: AvroType) -> AvroType:
         if source.kind != "reference" and source.kind not in NAMED:
             return source
         found = self.named.get(source.full_name) or self.named.get(source.name)
@@ -385,7 +385,7 @@ class AvroPrinter:
         found = {"type": kind.kind}
         if kind.kind in ELEMENTS:
             found[ELEMENTS[kind.kind]] = self.type(kind.parts[0], namespace)
-        return found | self._sorted(kind.properties) if kind.parts or kind.properties else kind.kind
+        return found | self._sort_members(kind.properties) if kind.parts or kind.properties else kind.kind
 
     def _named(self, named: AvroType, namespace: str) -> Any:
         if named.full_name in self._defined:
@@ -403,7 +403,7 @@ class AvroPrinter:
         if named.default is not ABSENT:
             found["default"] = named.default
         aliases = [self._relative(each, named.namespace) for each in self._in_order(named.aliases)]
-        return found | self._sorted(named.properties) | ({"aliases": aliases} if aliases else {})
+        return found | self._sort_members(named.properties) | ({"aliases": aliases} if aliases else {})
 
     def _field(self, member: AvroField, namespace: str) -> dict[str, Any]:
         found = {"name": member.name, "type": self.type(member.type, namespace)}
@@ -411,12 +411,12 @@ class AvroPrinter:
             found["doc"] = member.doc
         if member.default is not ABSENT:
             as_float = self._sort and type(member.default) is int and member.type.kind in ("float", "double")
-            found["default"] = float(member.default) if as_float else self._sorted(member.default)
+            found["default"] = float(member.default) if as_float else self._sort_members(member.default)
         if member.order != "ascending":
             found["order"] = member.order
         if member.aliases:
             found["aliases"] = self._in_order(member.aliases)
-        return found | dict(self._sorted(member.properties))
+        return found | dict(self._sort_members(member.properties))
 
     def _relative(self, full_name: str, namespace: str) -> str:
         within, _, name = full_name.rpartition(".")
@@ -425,10 +425,10 @@ class AvroPrinter:
     def _in_order(self, names: list[str]) -> list[str]:
         return sorted(names) if self._sort else names
 
-    def _sorted(self, value: Any) -> Any:
+    def _sort_members(self, value: Any) -> Any:
         if self._sort and isinstance(value, dict):
-            return {name: self._sorted(value[name]) for name in sorted(value)}
-        return [self._sorted(each) for each in value] if self._sort and isinstance(value, list) else value
+            return {name: self._sort_members(value[name]) for name in sorted(value)}
+        return [self._sort_members(each) for each in value] if self._sort and isinstance(value, list) else value
 
 
 def _java_double(number: float) -> str:
@@ -564,15 +564,15 @@ def _default_value(default: Any, kind: AvroType) -> Any:
     return value if convert is None else _convert(value, {"convert": convert}, None)
 
 
-def _resolved(value: Any, kind: AvroType) -> Any:
+def _apply_reader_type(value: Any, kind: AvroType) -> Any:
     """Rename the members of records by the aliases of a reader's type, and add its defaults."""
     if kind.kind == "union":
         branch = _reading_branch(value, kind)
-        return value if branch is None else _resolved(value, branch)
+        return value if branch is None else _apply_reader_type(value, branch)
     if kind.kind == "array" and isinstance(value, list):
-        return [_resolved(each, kind.parts[0]) for each in value]
+        return [_apply_reader_type(each, kind.parts[0]) for each in value]
     if kind.kind == "map" and isinstance(value, dict):
-        return {name: _resolved(each, kind.parts[0]) for name, each in value.items()}
+        return {name: _apply_reader_type(each, kind.parts[0]) for name, each in value.items()}
     if kind.kind == "enum" and kind.default is not ABSENT and value not in kind.symbols:
         return kind.default
     if not kind.is_record or not isinstance(value, dict):
@@ -583,7 +583,7 @@ def _resolved(value: Any, kind: AvroType) -> Any:
     for member in kind.fields:
         written = next((name for name in (member.name, *member.aliases) if name in value), None)
         if written is not None:
-            found[member.name] = _resolved(value[written], member.type)
+            found[member.name] = _apply_reader_type(value[written], member.type)
         elif _fits(member.default, member.type, readable=True):
             found[member.name] = _default_value(member.default, member.type)
         else:

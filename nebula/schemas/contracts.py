@@ -79,18 +79,18 @@ def hashed_texts(part: str, source: Any) -> Iterator[str]:
         yield normal
         return
     if part == "metadata":
-        yield from _flattened(list(normal.values()))
+        yield from _flatten(list(normal.values()))
     for rule in (rule for name in RULE_LISTS for rule in normal.get(name, ())):
-        yield from _flattened([rule.get(name, "") for name in RULE_ATTRIBUTES])
+        yield from _flatten([rule.get(name, "") for name in RULE_ATTRIBUTES])
         yield "\1" if rule["disabled"] else ""
 
 
-def _flattened(value: Any) -> Iterator[str]:
+def _flatten(value: Any) -> Iterator[str]:
     if isinstance(value, str):
         yield value
     else:
         for each in value.items() if isinstance(value, dict) else value:
-            yield from _flattened(each)
+            yield from _flatten(each)
 
 
 def property_of(content: dict[str, Any], name: object) -> Any:
@@ -136,12 +136,12 @@ def configured(content: dict[str, Any], config: dict[str, Any]) -> dict[str, Any
         if config.get(f"default{name}") or config.get(f"override{name}"):
             merged: dict[str, Any] = {}
             for layer in map(normal, (config.get(f"default{name}"), content.get(part), config.get(f"override{name}"))):
-                merged |= {key: _merged(merged[key], each) if key in merged else each for key, each in layer.items()}
+                merged |= {key: _merge(merged[key], each) if key in merged else each for key, each in layer.items()}
             found[part] = normal(merged)
     return found
 
 
-def _merged(lower: Any, upper: Any) -> Any:
+def _merge(lower: Any, upper: Any) -> Any:
     """Two maps, two lists of names, or two lists of rules. A rule replaces one of the same name."""
     if isinstance(lower, dict) and isinstance(upper, dict):
         return lower | upper

@@ -310,7 +310,7 @@ def _known_escape(found: re.Match[str]) -> str:
 
 
 @lru_cache(maxsize=256)
-def _compiled(pattern: str) -> Any:
+def _compile_pattern(pattern: str) -> Any:
     return regex.compile(
         re.sub(r"\\Q(.*?)(?:\\E|$)|\\.", lambda found: re.escape(found[1]) if found[1] else found[0], pattern)
     )
@@ -367,7 +367,7 @@ class Subschema:
 
     def matching(self, name: str) -> list[Subschema]:
         """The subschemas of the patterns that match a property's name."""
-        return [self.child(each) for pattern, each in self.patterns.items() if _compiled(pattern).search(name)]
+        return [self.child(each) for pattern, each in self.patterns.items() if _compile_pattern(pattern).search(name)]
 
     def _neighbours(self, word: str) -> list[Any]:
         """The values of a keyword here and in all subschemas that apply to the same value."""
@@ -458,7 +458,7 @@ class JsonComparison(SchemaComparison[Subschema]):
         elif writer.kind != reader.kind or (reader.type and not writer.type):
             yield "TYPE_CHANGED", ""
         elif reader.kind in KEYWORDS:
-            yield from self._typed(writer, reader)
+            yield from self._compare_typed(writer, reader)
         elif reader.kind == "not":
             if self.compare(reader.child(reader.keywords["not"]), writer.child(writer.keywords["not"])):
                 yield "NOT_TYPE_EXTENDED", "/not"
@@ -480,12 +480,12 @@ class JsonComparison(SchemaComparison[Subschema]):
             yield "PRODUCT_TYPE_EXTENDED", ""
         elif (old > new and writer.kind != "allOf") or (old and not new):
             yield "SUM_TYPE_NARROWED", ""
-        elif len(unpaired := self._unpaired(writer.parts, reader.parts)) > max(0, old - new):
+        elif len(unpaired := self._unmatched_parts(writer.parts, reader.parts)) > max(0, old - new):
             yield "COMBINED_TYPE_SUBSCHEMAS_CHANGED", ""
-            alike = [each for each in reader.parts if each.resolved.kind == unpaired[0].resolved.kind]
-            yield from _best([self.compare(unpaired[0], each) for each in alike]) if alike else ()
+            same_kind = [each for each in reader.parts if each.resolved.kind == unpaired[0].resolved.kind]
+            yield from _best([self.compare(unpaired[0], each) for each in same_kind]) if same_kind else ()
 
-    def _unpaired(self, written: Sequence[Subschema], read: Sequence[Subschema]) -> list[Subschema]:
+    def _unmatched_parts(self, written: Sequence[Subschema], read: Sequence[Subschema]) -> list[Subschema]:
         """The written parts that a maximum bipartite matching leaves without a part that reads them."""
         partners: dict[int, int] = {}
 
@@ -508,7 +508,7 @@ class JsonComparison(SchemaComparison[Subschema]):
                 if self.compare(written, read) or (word == "if" and self.compare(read, written)):
                     yield f"{word.upper()}_CHANGED", f"/{word}"
 
-    def _typed(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+    def _compare_typed(self, writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
         if reader.type == "integer" and writer.type != "integer":
             yield "TYPE_NARROWED", ""
         for word in (word for word in KEYWORDS[reader.kind] if word in reader.keywords):
@@ -522,7 +522,7 @@ class JsonComparison(SchemaComparison[Subschema]):
         if reader.kind == "object":
             yield from self._properties(writer, reader)
             yield from self._other_properties(writer, reader)
-            yield from _required(writer, reader)
+            yield from _compare_required(writer, reader)
             yield from self._dependencies(writer, reader)
         elif reader.kind == "array":
             yield from self._items(writer, reader)
@@ -607,8 +607,8 @@ def _best(attempts: list[list[Incompatibility]]) -> list[Incompatibility]:
 
 def _values(schema: Subschema) -> set[str]:
     """The allowed values of an `enum` or a `const`, or the URI of a reference that leads nowhere."""
-    said = schema.keywords[schema.kind]
-    return {jackson_json(each, str, True) for each in (said if schema.kind == "enum" else [said])}
+    keyword_value = schema.keywords[schema.kind]
+    return {jackson_json(each, str, True) for each in (keyword_value if schema.kind == "enum" else [keyword_value])}
 
 
 def _dependencies(schema: Subschema) -> dict[tuple[str, bool], Any]:
@@ -617,7 +617,7 @@ def _dependencies(schema: Subschema) -> dict[tuple[str, bool], Any]:
     return {(name, isinstance(needs, list)): needs for name, needs in found if needs != []}
 
 
-def _required(writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
+def _compare_required(writer: Subschema, reader: Subschema) -> Iterator[Incompatibility]:
     for name in sorted({*reader.keywords.get("required", ())} - {*writer.keywords.get("required", ())}):
         if "default" not in reader.location.child(reader.properties.get(name)).keywords:
             added = name in reader.properties and name not in writer.properties and writer.other_properties is not True

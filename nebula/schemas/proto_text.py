@@ -155,9 +155,9 @@ class ProtoParser:
     def _expect(self, *tokens: str) -> None:
         for each in tokens:
             if not self._take(each):
-                self._unexpected(f'"{each}"')
+                self._fail_unexpected(f'"{each}"')
 
-    def _unexpected(self, wanted: str) -> NoReturn:
+    def _fail_unexpected(self, wanted: str) -> NoReturn:
         self._fail(f"expected {wanted}, but found {repr(self._peek()[:50]) if self._peek() else 'the end of the text'}")
 
     def _fail(self, why: str) -> NoReturn:
@@ -167,7 +167,7 @@ class ProtoParser:
     def _word(self, wanted: str = "a name", pattern: str = r"[\w-]+") -> str:
         token = self._peek()
         if not re.fullmatch(pattern, token, re.ASCII):
-            self._unexpected(wanted)
+            self._fail_unexpected(wanted)
         self._at += 1
         return token
 
@@ -186,7 +186,7 @@ class ProtoParser:
 
     def _string(self) -> str:
         if not self._is_string():
-            self._unexpected("a string")
+            self._fail_unexpected("a string")
         data = b""
         while self._is_string():
             data += unescaped(self._peek()[1:-1])
@@ -200,7 +200,7 @@ class ProtoParser:
             self._fail("it is nested too deeply")
         while not self._take(closing):
             if not self._peek():
-                self._unexpected(f'"{closing}"')
+                self._fail_unexpected(f'"{closing}"')
             yield
         self._depth -= 1
 
@@ -220,7 +220,7 @@ class ProtoParser:
         if self._take(";"):
             return
         if block.kind == "enum" and self._peek(1) == "=":
-            block.fields.append(self._numbered("", ""))
+            block.fields.append(self._numbered_field("", ""))
             self._expect(";")
         elif block.kind != "extend" and self._take("option"):
             block.options.append(self._option())
@@ -235,7 +235,7 @@ class ProtoParser:
         elif block.kind == "service":
             block.methods.append(self._method())
         elif block.kind in ("file", "enum"):
-            self._unexpected('a definition such as "message"' if block.kind == "file" else "an enum value")
+            self._fail_unexpected('a definition such as "message"' if block.kind == "file" else "an enum value")
         else:
             block.fields.append(self._field(block))
 
@@ -258,7 +258,7 @@ class ProtoParser:
         kind = self._type_name()
         if is_map:
             self._expect(">")
-        found = self._numbered(label, kind)
+        found = self._numbered_field(label, kind)
         found.key_type = key_type
         if kind == "group" and self._peek() == "{":
             found.group = self._body(ProtoBlock("message", found.name))
@@ -266,7 +266,7 @@ class ProtoParser:
             self._expect(";")
         return found
 
-    def _numbered(self, label: str, kind: str) -> ProtoField:
+    def _numbered_field(self, label: str, kind: str) -> ProtoField:
         name = self._word()
         self._expect("=")
         return ProtoField(label, kind, name, self._number(), self._bracketed_options(), position=self._at)
@@ -407,7 +407,7 @@ def _block(block: ProtoBlock, head: str = "") -> str:
     ]
     if block.kind == "enum":
         sections = [reserved + options + fields]
-    body = "".join(f"\n{_indented(lines)}" for lines in sections if lines)
+    body = "".join(f"\n{_indent(lines)}" for lines in sections if lines)
     return f"{head or _words(block.visibility, block.kind, block.name)} {{{body}}}"
 
 
@@ -415,13 +415,13 @@ def _field(member: ProtoField) -> str:
     kind = f"map<{member.key_type}, {member.type}>" if member.key_type else member.type
     last: dict[tuple[str, ...], int] = {("default",): 1, ("json_name",): 2}
     options = sorted(member.options, key=lambda each: last.get(each.path, 0))
-    head = _words(member.label, kind, member.name, f"= {member.number}", _bracketed([*map(_option, options)]))
+    head = _words(member.label, kind, member.name, f"= {member.number}", _format_brackets([*map(_option, options)]))
     return f"{head};" if member.group is None else _block(member.group, head)
 
 
 def _method(method: ProtoMethod) -> str:
     request, response = ("stream " * streams + name for streams, name in zip(method.streams, method.types, strict=True))
-    options = f" {{\n{_indented(_option_statements(method.options))}}}" if method.options else ""
+    options = f" {{\n{_indent(_option_statements(method.options))}}}" if method.options else ""
     return f"rpc {method.name} ({request}) returns ({response}){options};"
 
 
@@ -430,7 +430,7 @@ def _ranges(keyword: str, ranges: ProtoRanges, maximum: int) -> str:
         f"{each[0]} to {each[1] if each[1] < maximum else 'max'}" if isinstance(each, tuple) else value_text(each)
         for each in ranges.entries
     ]
-    return f"{_words(keyword, ', '.join(entries), _bracketed([*map(_option, ranges.options)]))};"
+    return f"{_words(keyword, ', '.join(entries), _format_brackets([*map(_option, ranges.options)]))};"
 
 
 def _option_statements(options: list[ProtoOption]) -> list[str]:
@@ -439,16 +439,16 @@ def _option_statements(options: list[ProtoOption]) -> list[str]:
 
 def _option(option: ProtoOption) -> str:
     is_list = isinstance(option.value, list) and option.value
-    value = _bracketed([*map(value_text, option.value)]) if is_list else value_text(option.value)
+    value = _format_brackets([*map(value_text, option.value)]) if is_list else value_text(option.value)
     return f"{'.'.join(option.path)} = {value}"
 
 
 def value_text(value: Any) -> str:
     """An option's value, which is also valid in Protobuf's text format."""
     if isinstance(value, dict):
-        return f"{{\n{_listed([f'{name}: {value_text(each)}' for name, each in value.items()])}}}"
+        return f"{{\n{_format_list([f'{name}: {value_text(each)}' for name, each in value.items()])}}}"
     if isinstance(value, list):
-        return f"[\n{_listed([*map(value_text, value)])}]"
+        return f"[\n{_format_list([*map(value_text, value)])}]"
     if isinstance(value, ProtoWord | int):
         return str(value)
     return '"' + re.sub("[\\0-\\x1f\\\\'\"\udc80-\udcff]", _escape, value) + '"'
@@ -458,15 +458,15 @@ def _escape(found: re.Match[str]) -> str:
     return "\\" + (ESCAPED.get(found[0]) or f"{ord(found[0]) & 0xFF:03o}")
 
 
-def _bracketed(items: list[str]) -> str:
-    return f"[\n{_listed(items)}]" if len(items) > 1 else "".join(f"[{each}]" for each in items)
+def _format_brackets(items: list[str]) -> str:
+    return f"[\n{_format_list(items)}]" if len(items) > 1 else "".join(f"[{each}]" for each in items)
 
 
-def _listed(items: list[str]) -> str:
-    return _indented([",\n".join(items)] if items else [])
+def _format_list(items: list[str]) -> str:
+    return _indent([",\n".join(items)] if items else [])
 
 
-def _indented(items: Iterable[str]) -> str:
+def _indent(items: Iterable[str]) -> str:
     return "".join(f"  {line}\n" for each in items for line in each.split("\n"))
 
 

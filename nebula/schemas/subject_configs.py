@@ -26,9 +26,9 @@ MAX_CONFIG_LENGTH = 20_000
 USUAL: Mapping[str, dict[str, Any]] = {"CONFIG": {"compatibilityLevel": "BACKWARD"}, "MODE": {"mode": "READWRITE"}}
 
 
-def without_record_keys(said: dict[str, Any]) -> dict[str, Any]:
+def without_record_keys(config: dict[str, Any]) -> dict[str, Any]:
     """A config or a mode without what only its record needs."""
-    return {name: each for name, each in said.items() if each is not None and name not in RECORD_KEYS}
+    return {name: each for name, each in config.items() if each is not None and name not in RECORD_KEYS}
 
 
 def checked_config_value(name: str, value: Any) -> Any:

@@ -90,10 +90,10 @@ def parse_framing(
     """The id or guid that a key or value names, and the bytes for its schema's `decode`; None if it names none."""
     if data is None:
         return None
-    for name, said in reversed(headers):
-        if said and name == f"__{part}_schema_id":
-            data = bytes(said) + data
-            if said[0] == 1 and len(said) >= 17:
+    for name, header_value in reversed(headers):
+        if header_value and name == f"__{part}_schema_id":
+            data = bytes(header_value) + data
+            if header_value[0] == 1 and len(header_value) >= 17:
                 return str(UUID(bytes=data[1:17])), data[17:]
             break
     return (int.from_bytes(data[1:5]), data[5:]) if len(data) >= 5 and data[0] == 0 else None
@@ -128,9 +128,9 @@ def declared_form(schema: ParsedSchema) -> ParsedSchema:
     """Return a copy of the schema that decodes values to exactly the fields that it declares."""
     if not is_reshaped(schema):
         return schema
-    twin: Any = copy(schema)
-    twin.as_declared = True
-    return twin
+    variant: Any = copy(schema)
+    variant.as_declared = True
+    return variant
 
 
 class SchemaDecoder:

@@ -17,7 +17,7 @@ from nebula.supervisor.names import MAX_WORKERS, worker_name
 
 PORT = re.compile(r"(?<!\\)(:(?:port=)?)([0-9]{1,5})(?=:|$)")
 """The port in an endpoint string: the first argument that is a number, or has this name."""
-HERE = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
+LOOPBACK_FOR_WILDCARD = {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where a node is reached on its own machine that listens on all addresses."""
 
 
@@ -29,35 +29,35 @@ def worker_settings(machine: NodeSettings, number: int) -> NodeSettings:
 
     :raises StartRefused: a setting has no port that could be incremented, or the last ports are too high.
     """
-    s, step = machine, number - 1
-    name = worker_name(s.node, number)
+    settings, step = machine, number - 1
+    name = worker_name(settings.node, number)
     if not NAME.fullmatch(name):
         raise StartRefused(
-            f"NEB-1206 --id: {s.node} is too long for a machine with worker nodes: one would be named {name}"
+            f"NEB-1206 --id: {settings.node} is too long for a machine with worker nodes: one would be named {name}"
         )
-    if s.port + step > HIGHEST:
+    if settings.port + step > HIGHEST:
         raise StartRefused(
-            f"NEB-1206 --port: worker {number} would have port {s.port + step}, but the maximum is {HIGHEST}"
+            f"NEB-1206 --port: worker {number} would have port {settings.port + step}, but the maximum is {HIGHEST}"
         )
     first = number == 1
     return replace(
-        s,
+        settings,
         node=name,
         worker=number,
-        port=s.port + step,
-        data_dir=NodeLayout(s.data_dir).worker(number),
-        peers={**s.peers, **dict(_siblings(s, number))},
-        listen_clients=tuple(_moved(text, step, "listen_clients") for text in s.listen_clients),
-        listen_raft=_moved(s.listen_raft, step, "listen_raft"),
-        listen_gossip=_moved(s.listen_gossip, step, "listen_gossip"),
-        listen_http=_moved(s.listen_http, step, "listen_http"),
-        advertise=tuple(_moved(text, step, "advertise", -1) for text in s.advertise),
-        secret_file=s.secret_file if first else secret_path(s),
-        join=s.join if first else "",
+        port=settings.port + step,
+        data_dir=NodeLayout(settings.data_dir).worker(number),
+        peers={**settings.peers, **dict(_siblings(settings, number))},
+        listen_clients=tuple(_with_shifted_port(text, step, "listen_clients") for text in settings.listen_clients),
+        listen_raft=_with_shifted_port(settings.listen_raft, step, "listen_raft"),
+        listen_gossip=_with_shifted_port(settings.listen_gossip, step, "listen_gossip"),
+        listen_http=_with_shifted_port(settings.listen_http, step, "listen_http"),
+        advertise=tuple(_with_shifted_port(text, step, "advertise", -1) for text in settings.advertise),
+        secret_file=settings.secret_file if first else secret_path(settings),
+        join=settings.join if first else "",
     )
 
 
-def _moved(text: str, step: int, name: str, which: int = 0) -> str:
+def _with_shifted_port(text: str, step: int, name: str, which: int = 0) -> str:
     """An endpoint string or address with a port that is `step` higher.
     It is the first number in it, or the last one if `which` is -1.
 
@@ -75,22 +75,24 @@ def _moved(text: str, step: int, name: str, which: int = 0) -> str:
     return f"{text[: found.start(2)]}{port + step if port else 0}{text[found.end(2) :]}"
 
 
-def _siblings(s: NodeSettings, number: int) -> Iterator[tuple[NodeName, tuple[str, int]]]:
+def _siblings(settings: NodeSettings, number: int) -> Iterator[tuple[NodeName, tuple[str, int]]]:
     """The other worker nodes of the machine that this one is to look for.
 
     A later worker node joins the cluster by the first. The first founds a cluster, alone or with other machines. But if
     only its data were lost, it must join the cluster that the others know: so all look for those who belong to one.
     """
-    host, port = parse_udp(s.listen_gossip, s.host) if s.listen_gossip else (s.host, s.port)
+    host, port = (
+        parse_udp(settings.listen_gossip, settings.host) if settings.listen_gossip else (settings.host, settings.port)
+    )
     for other in range(1, MAX_WORKERS + 1):
-        if other != number and (other == 1 or in_cluster(s, other)):
-            yield worker_name(s.node, other), (HERE.get(host, host), port + other - 1)
+        if other != number and (other == 1 or in_cluster(settings, other)):
+            yield worker_name(settings.node, other), (LOOPBACK_FOR_WILDCARD.get(host, host), port + other - 1)
 
 
-def in_cluster(s: NodeSettings, number: int) -> bool:
+def in_cluster(settings: NodeSettings, number: int) -> bool:
     """Whether this worker node's data belongs to a cluster."""
     try:
-        with open(NodeLayout(NodeLayout(s.data_dir).worker(number)).identity, "rb") as file:
+        with open(NodeLayout(NodeLayout(settings.data_dir).worker(number)).identity, "rb") as file:
             return bool(json.load(file)["cluster"])
     except (OSError, ValueError, LookupError):
         return False

@@ -241,30 +241,30 @@ class DeclaredKinds:
         self._left -= 1
         return self._left < 0 or len(within) > MAX_DEPTH or (bool(name) and name in within)
 
-    def _avro(self, said: Any, within: tuple[str, ...]) -> Any:
-        if isinstance(said, list):
-            kinds = [self._avro(each, within) for each in said]
+    def _avro(self, avro_type: Any, within: tuple[str, ...]) -> Any:
+        if isinstance(avro_type, list):
+            kinds = [self._avro(each, within) for each in avro_type]
             names_branch = not self._as_declared and sum(isinstance(each, dict) for each in kinds) > 1
             return reduce(wider_kind, kinds, {BRANCH_KEY: TEXT} if names_branch else None)
-        if said is None or said == "null":
+        if avro_type is None or avro_type == "null":
             return None
-        said = self._named.get(said, {"type": said}) if isinstance(said, str) else said
-        kind, name = said["type"], ""
+        avro_type = self._named.get(avro_type, {"type": avro_type}) if isinstance(avro_type, str) else avro_type
+        kind, name = avro_type["type"], ""
         if kind in ("record", "error", "enum", "fixed"):
-            space = "." not in said["name"] and said.get("namespace")
-            name = f"{space}.{said['name']}" if space else said["name"]
-            self._named[name] = said
+            space = "." not in avro_type["name"] and avro_type.get("namespace")
+            name = f"{space}.{avro_type['name']}" if space else avro_type["name"]
+            self._named[name] = avro_type
         if self._beyond(name, within):
             return TEXT
         if kind in ("record", "error"):
-            return {each["name"]: self._avro(each["type"], (*within, name)) for each in said["fields"]}
+            return {each["name"]: self._avro(each["type"], (*within, name)) for each in avro_type["fields"]}
         if kind == "array":
-            return [self._avro(said["items"], (*within, ""))]
+            return [self._avro(avro_type["items"], (*within, ""))]
         if kind == "map":
-            return TEXT, self._avro(said["values"], (*within, ""))
-        if said.get("logicalType") == "decimal" and kind in ("bytes", "fixed"):
-            return _decimal(said.get("precision"), said.get("scale", 0))
-        return AVRO.get(f"{kind} {said.get('logicalType')}", AVRO.get(kind, TEXT))
+            return TEXT, self._avro(avro_type["values"], (*within, ""))
+        if avro_type.get("logicalType") == "decimal" and kind in ("bytes", "fixed"):
+            return _decimal(avro_type.get("precision"), avro_type.get("scale", 0))
+        return AVRO.get(f"{kind} {avro_type.get('logicalType')}", AVRO.get(kind, TEXT))
 
     def _message(self, message: Any, within: tuple[str, ...]) -> Any:
         if message.full_name == "google.protobuf.Timestamp":

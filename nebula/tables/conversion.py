@@ -58,7 +58,7 @@ def row_converter(fields: pa.Schema, stated: Container[str], ignore_unknown: boo
 
     :param stated: the fields whose types the user has stated. Unknown names inside them are ignored.
     """
-    converters = {each.name: _checked(each.type, each.name, each.name in stated) for each in fields}
+    converters = {each.name: _checking_converter(each.type, each.name, each.name in stated) for each in fields}
     return partial(_object, converters, "", ignore_unknown)
 
 
@@ -76,7 +76,7 @@ def _object(converters: dict[str, Converter], prefix: str, ignore_unknown: bool,
     return {name: converters[name](each) for name, each in value.items() if name in converters}
 
 
-def _checked(kind: pa.DataType, path: str, stated: bool) -> Converter:
+def _checking_converter(kind: pa.DataType, path: str, stated: bool) -> Converter:
     convert = _converter(kind, path, stated)
     parses_text = stated and (pa.types.is_primitive(kind) or pa.types.is_decimal(kind))
 
@@ -104,20 +104,20 @@ def _converter(kind: pa.DataType, path: str, stated: bool) -> Converter:
     """A converter for values other than None."""
     is_ = pa.types
     if is_.is_struct(kind):
-        converters = {each.name: _checked(each.type, f"{path}.{each.name}", stated) for each in kind}
+        converters = {each.name: _checking_converter(each.type, f"{path}.{each.name}", stated) for each in kind}
         return partial(_object, converters, f"{path}.", stated)
     if is_.is_map(kind):
-        item = _checked(kind.item_type, path, stated)
+        item = _checking_converter(kind.item_type, path, stated)
         return lambda value: [(name, item(each)) for name, each in _of(dict, value).items()]
     if is_.is_list(kind) or is_.is_large_list(kind):
-        item = _checked(kind.value_type, path, stated)
+        item = _checking_converter(kind.value_type, path, stated)
         return lambda value: [item(each) for each in _of(list | tuple, value)]
     if is_.is_string(kind) or is_.is_large_string(kind):
         return as_cell_text
     if is_.is_integer(kind):
         return _integer
     if is_.is_floating(kind):
-        return partial(_rounded, {16: "<e", 32: "<f", 64: "<d"}[kind.bit_width]) if stated else _double
+        return partial(_round_to_float, {16: "<e", 32: "<f", 64: "<d"}[kind.bit_width]) if stated else _double
     if is_.is_boolean(kind):
         return _boolean
     if is_.is_decimal(kind):
@@ -168,7 +168,7 @@ def _double(value: Any) -> float:
     return float(_of(int | float | Decimal, value))
 
 
-def _rounded(layout: str, value: Any) -> float:
+def _round_to_float(layout: str, value: Any) -> float:
     """A value in a column that is stated as float. It is rounded, but never to infinity."""
     if (type(value) is float and not math.isfinite(value)) or (isinstance(value, str) and NOT_FINITE.fullmatch(value)):
         return float(value)

@@ -192,8 +192,8 @@ class Shape:
             return read_value(framed[1]), ()
         try:
             found = decode_value(schema, framed[1])
-        except UndecodableValue as wrong:
-            raise ValueError(str(wrong)) from None
+        except UndecodableValue as error:
+            raise ValueError(str(error)) from None
         if schema.kind == "AVRO" and isinstance(found, dict):
             for name, kind in self._avro_times(schema).items():
                 if name in found:
@@ -328,7 +328,7 @@ class Shape:
         if self.schema != before:
             return None
         try:
-            return self._joined(raw, parts, invalid)
+            return self._join_columns(raw, parts, invalid)
         except RecordSchemaMismatch:
             return None
 
@@ -340,7 +340,7 @@ class Shape:
         :raises RecordSchemaMismatch: one does not fit, and should neither be skipped nor kept.
         """
         invalid: dict[int, str] = {}
-        return self._joined(raw, self._parts(raw, 0, invalid, False) if self._fielded else [], invalid)
+        return self._join_columns(raw, self._parts(raw, 0, invalid, False) if self._fielded else [], invalid)
 
     def _parts(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> list[pa.Table]:
         """Decode the fields of the records starting at row `at`. `invalid` collects the reason for each invalid row."""
@@ -378,9 +378,9 @@ class Shape:
         objects: list[dict[str, Any]] = []
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
-                found = {} if value is None else self._decoded(value, headers, widen and self._finds)
-            except UNREADABLE as wrong:
-                found, invalid[row] = {}, _why(wrong)
+                found = {} if value is None else self._decode_value(value, headers, widen and self._finds)
+            except UNREADABLE as error:
+                found, invalid[row] = {}, _describe_error(error)
             objects.append(found)
         if widen:
             self._refine_time_units(objects)
@@ -389,18 +389,18 @@ class Shape:
         for row, found in enumerate(objects):
             try:
                 objects[row] = fit(found)
-            except UNREADABLE as wrong:
-                objects[row], invalid[at + row] = {}, _why(wrong)
+            except UNREADABLE as error:
+                objects[row], invalid[at + row] = {}, _describe_error(error)
         return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, invalid))
 
-    def _decoded(self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool) -> dict[str, Any]:
+    def _decode_value(self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool) -> dict[str, Any]:
         declared: Container[str] = ()
         if callable(self._values):
             try:
                 found = self._values(value)
-            except Exception as wrong:  # third-party code
-                raise ValueError(f"its value cannot be decoded: {wrong!r}") from wrong
-        elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _said in headers)):
+            except Exception as error:  # third-party code
+                raise ValueError(f"its value cannot be decoded: {error!r}") from error
+        elif value[:1] == b"\0" or (headers and any(name == "__value_schema_id" for name, _content in headers)):
             found, declared = self._by_schema(value, "value", headers, widen)
         else:
             found = read_object(value)
@@ -447,7 +447,7 @@ class Shape:
                 name.encode()  # JSON can encode a lone surrogate
             self._found[name] = None if name in self._stated else merge_kind(self._found.get(name), value, MAX_DEPTH)
 
-    def _joined(self, raw: pa.RecordBatch, parts: list[pa.Table], invalid: dict[int, str]) -> pa.Table:
+    def _join_columns(self, raw: pa.RecordBatch, parts: list[pa.Table], invalid: dict[int, str]) -> pa.Table:
         """Join the records' own columns with the decoded fields, and apply the policy for invalid records."""
         times = raw["time"]
         if len(raw) and pc.min(times).as_py() < 0:
@@ -494,9 +494,9 @@ class Shape:
         for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
             try:
                 keys.append(None if key is None else as_cell_text(self._by_schema(key, "key", headers)[0]))
-            except UNREADABLE as wrong:
+            except UNREADABLE as error:
                 keys.append(None)
-                invalid[row] = _why(wrong)
+                invalid[row] = _describe_error(error)
         return _array(keys, TEXT, 0, invalid)
 
     def _header_lists(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> pa.Array:
@@ -533,9 +533,9 @@ def _array(objects: list[Any], kind: pa.DataType, at: int, invalid: dict[int, st
     """Objects as a column, with null for those that Arrow refuses. `invalid` collects their rows, counted from `at`."""
     try:
         return pa.array(objects, kind)
-    except UNREADABLE as wrong:
+    except UNREADABLE as error:
         if len(objects) == 1:
-            invalid.setdefault(at, why or _why(wrong))
+            invalid.setdefault(at, why or _describe_error(error))
             return pa.nulls(1, kind)
     half = len(objects) // 2
     return pa.concat_arrays(
@@ -543,6 +543,6 @@ def _array(objects: list[Any], kind: pa.DataType, at: int, invalid: dict[int, st
     )
 
 
-def _why(wrong: Exception) -> str:
-    said = "its value is nested too deeply" if isinstance(wrong, RecursionError) else str(wrong)[:300]
-    return said.encode(errors="replace").decode()
+def _describe_error(error: Exception) -> str:
+    reason = "its value is nested too deeply" if isinstance(error, RecursionError) else str(error)[:300]
+    return reason.encode(errors="replace").decode()

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from nebula.testing.threaded import Broker
 
 __all__ = ["Broker", "EmbeddedCluster", "ExternalBroker", "ProcessCluster"]
-_HOMES = {
+_MODULES = {
     "Broker": "threaded",
     "EmbeddedCluster": "embedded",
     "ExternalBroker": "external",
@@ -28,7 +28,7 @@ def __getattr__(name: str) -> Any:
     """Import a cluster when it is asked for: pytest loads this package in every run, and most runs need none."""
     from importlib import import_module
 
-    if name not in _HOMES:
+    if name not in _MODULES:
         raise AttributeError(f"module 'nebula.testing' has no attribute {name!r}")
     if name != "ExternalBroker":
         from nebula.platforms import require_posix
@@ -38,4 +38,4 @@ def __getattr__(name: str) -> Any:
             "run `nebula dev` in WSL 2 or in a Linux container, and set NEBULA_TEST_BROKERS to its address for the "
             "pytest fixture",
         )
-    return getattr(import_module(f"nebula.testing.{_HOMES[name]}"), name)
+    return getattr(import_module(f"nebula.testing.{_MODULES[name]}"), name)

@@ -66,10 +66,14 @@ class Breaker:
         if do == "start":
             self._cluster.spawn(node)
             return {"text": f"{node} was restarted.", "command": None}
-        how, said = {"kill": ("KILL", "killed"), "freeze": ("STOP", "frozen"), "thaw": ("CONT", "thawed")}[do]
-        process.send_signal(signal.Signals[f"SIG{how}"])
+        signal_name, past_tense = {
+            "kill": ("KILL", "killed"),
+            "freeze": ("STOP", "frozen"),
+            "thaw": ("CONT", "thawed"),
+        }[do]
+        process.send_signal(signal.Signals[f"SIG{signal_name}"])
         (self._frozen.add if do == "freeze" else self._frozen.discard)(node)
-        return {"text": f"{node} is {said}.", "command": f"kill -{how} {pid}"}
+        return {"text": f"{node} is {past_tense}.", "command": f"kill -{signal_name} {pid}"}
 
     def _heal(self) -> dict[str, Any]:
         """All nodes run."""

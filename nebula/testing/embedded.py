@@ -185,9 +185,9 @@ class EmbeddedCluster:
     def stop(self) -> Deferred[None]:
         """Stop all nodes, and remove the directory if this object made it. The Deferred fires when that is done."""
 
-        def over(_results: Any) -> None:
+        def clean_up(_results: Any) -> None:
             if self._own:
                 remove_directory(self.directory)
 
         stopped = gatherResults([node.stopService() for node in self.nodes.values()], consumeErrors=True)
-        return stopped.addCallback(over)
+        return stopped.addCallback(clean_up)

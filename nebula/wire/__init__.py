@@ -154,7 +154,7 @@ def encode_response(api_key: int, version: int, correlation_id: int, body: Mappi
     head = INT.pack(correlation_id)
     if codec.flexible and api_key != API_VERSIONS:
         head += b"\0"
-    return _framed(head, codec, body)
+    return _encode_frame(head, codec, body)
 
 
 def encode_request(
@@ -166,7 +166,7 @@ def encode_request(
     codec = _codec("request", api_key, version)
     if codec.flexible:
         head += b"\0"
-    return _framed(head, codec, body)
+    return _encode_frame(head, codec, body)
 
 
 @cache
@@ -189,7 +189,7 @@ def encode_rows(api_key: int, version: int, name: str, rows: Sequence[Mapping[st
     return Encoded(len(rows), [b"".join(out)])
 
 
-def _framed(head: bytes, codec: Codec, body: Mapping[str, Any]) -> list[Buffer]:
+def _encode_frame(head: bytes, codec: Codec, body: Mapping[str, Any]) -> list[Buffer]:
     out: list[Buffer] = [head]
     codec.encode(out, body)
     if Encoded not in map(type, body.values()) if codec.plain else sum(map(len, out)) < ONE_CHUNK_BELOW:

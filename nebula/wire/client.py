@@ -65,11 +65,13 @@ class ClientConnection:
     def version(self, api_key: int, highest: int) -> int:
         """The version to use for an API, at most `highest`. :raises NotServed: the two sides have none in common."""
         low, high = self.served.get(api_key, (1, 0))
-        ours_low, ours_high = SERVED.get(api_key, (1, 0))
-        chosen = min(high, ours_high, highest)
-        if chosen < max(low, LOWEST.get(api_key, ours_low)):
-            theirs = f"supports versions {low}-{high}" if low <= high else "does not support it"
-            raise NotServed(f"API {api_key}: the broker {theirs}, this client supports {ours_low}-{ours_high}")
+        client_low, client_high = SERVED.get(api_key, (1, 0))
+        chosen = min(high, client_high, highest)
+        if chosen < max(low, LOWEST.get(api_key, client_low)):
+            broker_support = f"supports versions {low}-{high}" if low <= high else "does not support it"
+            raise NotServed(
+                f"API {api_key}: the broker {broker_support}, this client supports {client_low}-{client_high}"
+            )
         return chosen
 
     def send(

@@ -55,9 +55,9 @@ class _Decoder:
     def struct(self, fields: list[Field], target: str) -> None:
         """Write the code that reads the fields into a new dict named `target`.
         Adjacent numbers are unpacked with one call."""
-        here = [f for f in fields if f.present(self.version)]
+        present_fields = [f for f in fields if f.present(self.version)]
         values: dict[str, str] = {}
-        for numeric, run in groupby((f for f in here if f.tag is None), lambda f: f.type in NUMBERS):
+        for numeric, run in groupby((f for f in present_fields if f.tag is None), lambda f: f.type in NUMBERS):
             if numeric:
                 self._numbers(list(run), values)
             else:
@@ -66,7 +66,7 @@ class _Decoder:
                     self.value(field, values[field.name])
         self.source.line(f"{target} = {{{', '.join(f'{name!r}: {value}' for name, value in values.items())}}}")
         if self.flexible:
-            self._tags([f for f in here if f.tag is not None], target)
+            self._tags([f for f in present_fields if f.tag is not None], target)
 
     def _numbers(self, run: list[Field], values: dict[str, str]) -> None:
         shape = struct.Struct(">" + "".join(NUMBERS[f.type] for f in run))

@@ -46,7 +46,7 @@ class _Encoder:
         Only arrays of the message itself are checked for it, not nested ones."""
         self.flexible = flexible
         self.source = FunctionSource("out, body")
-        self.source.names.update(compact=COMPACT, filled=_filled, put_bytes=_put_bytes, sized=_sized)
+        self.source.names.update(compact=COMPACT, filled=_with_defaults, put_bytes=_put_bytes, sized=_with_size)
         self.source.names["pack_error"] = struct.error
         self.source.line("put = out.append")
 
@@ -54,8 +54,8 @@ class _Encoder:
         """Write the code that encodes the fields of the dict named `body`."""
         source, get = self.source, self.source.fresh()
         source.line(f"{get} = {body}.get")
-        here = [f for f in fields if f.present(self.version)]
-        for numeric, run in groupby((f for f in here if f.tag is None), lambda f: f.type in NUMBERS):
+        present_fields = [f for f in fields if f.present(self.version)]
+        for numeric, run in groupby((f for f in present_fields if f.tag is None), lambda f: f.type in NUMBERS):
             if numeric:
                 self._numbers(list(run), get)
             else:
@@ -64,7 +64,7 @@ class _Encoder:
                     source.line(f"{value} = {get}({field.name!r})")
                     self.value(field, value)
         if self.flexible:
-            self._tags([f for f in here if f.tag is not None], get)
+            self._tags([f for f in present_fields if f.tag is not None], get)
 
     def _numbers(self, run: list[Field], get: str) -> None:
         """Pack adjacent numbers with one call. Packing None raises, and only then the defaults are filled in."""
@@ -164,7 +164,7 @@ class _Encoder:
         return f"{tag!r} + sized({self.source.constant(writer.source.compile(f'encode {field.name}'))}, value)"
 
 
-def _filled(values: Sequence[Any], defaults: Sequence[int]) -> list[Any]:
+def _with_defaults(values: Sequence[Any], defaults: Sequence[int]) -> list[Any]:
     return [default if value is None else value for value, default in zip(values, defaults, strict=True)]
 
 
@@ -192,7 +192,7 @@ def _default(field: Field) -> Any:
     return [] if field.type.endswith("[]") else {"uuid": NO_ID, "string": ""}.get(field.type, b"")
 
 
-def _sized(encode: Encode, value: Any) -> bytes:
+def _with_size(encode: Encode, value: Any) -> bytes:
     """An encoded value after its size."""
     chunks: list[Buffer] = []
     encode(chunks, value)

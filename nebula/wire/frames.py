@@ -147,9 +147,9 @@ class FrameReader:
         view = memoryview(data)
         while view:
             self.begin()  # these bytes are in memory already
-            room = self.buffer()
-            count = min(len(room), len(view))
-            room[:count] = view[:count]
+            free_space = self.buffer()
+            count = min(len(free_space), len(view))
+            free_space[:count] = view[:count]
             frames += self.filled(count)
             view = view[count:]
         return frames

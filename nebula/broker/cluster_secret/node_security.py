@@ -70,12 +70,12 @@ def secure_start(settings: NodeSettings, identity: Identity, listeners: Listener
     :raises StartRefused: the node would be open to others by surprise, or cannot reach its cluster.
     """
     secrets = find_secrets(settings, identity)
-    made = _secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
+    made = _on_secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
     _warn(settings, identity, made.trust)
     return made
 
 
-def _secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
+def _on_secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
     if not identity.born_open:
         identity.secure()
     if s.auth == "on" or not identity.cluster:
@@ -152,7 +152,7 @@ class NodeSecurity(NodeService):
         self._previous_certificate: PreviousCertificate | None = None
         if trust is not None:
             path, me = secret_path(settings), identity.node
-            self._rekeying = Rekeying(path, trust, peers, gossip, listeners, self._changed)
+            self._rekeying = Rekeying(path, trust, peers, gossip, listeners, self._on_secret_changed)
             self._rotation = Rotation(
                 me,
                 path,
@@ -254,7 +254,7 @@ class NodeSecurity(NodeService):
         """The other registered nodes."""
         return [name for name in self._view.state.nodes if name != self._identity.node]
 
-    def _changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
+    def _on_secret_changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
         """End the sessions of the previous secret's delegation tokens,
         and replace the `admin` password derived from it."""
         self._authenticator.credentials_changed()
@@ -272,9 +272,9 @@ class NodeSecurity(NodeService):
         login = {self._identity.node: "the password of admin"} if self._first.pending else {}
         return login | (self._rotation.waits() if self._rotation is not None else {})
 
-    def security_report(self, asker: Caller) -> SecurityReport:
+    def security_report(self, caller: Caller) -> SecurityReport:
         """How well this node is secured, for `nebula doctor`, whose own connections do not count."""
-        clients = [each for each in self._clients.connections if each.client_id not in (None, asker.client_id)]
+        clients = [each for each in self._clients.connections if each.client_id not in (None, caller.client_id)]
         report = security_report(
             self.trust,
             {name: self._peers.stage_of(name) for name in self._others()},

@@ -100,18 +100,18 @@ class Rotation:
 
         :raises NebulaError: this node cannot write its secrets.
         """
-        theirs = frozenset(expelled)
-        mine, gone = self._secrets(), self.expelled | theirs
-        known = new in mine or new.rank < max(each.rank for each in mine)
-        if known and self.new is None and (new not in mine or len(mine) == 1):
+        reported_expelled = frozenset(expelled)
+        own_secrets, gone = self._secrets(), self.expelled | reported_expelled
+        known = new in own_secrets or new.rank < max(each.rank for each in own_secrets)
+        if known and self.new is None and (new not in own_secrets or len(own_secrets) == 1):
             return  # it is old news
         newest = max(filter(None, (new, self.new)), key=lambda each: each.rank)
-        if gone != (self.expelled if newest == self.new else theirs):
+        if gone != (self.expelled if newest == self.new else reported_expelled):
             newest = generate_next_secret([newest.number])  # an expelled node may have received that one (rule 2)
         if (newest, gone) == (self.new, self.expelled):
             return
-        if newest not in mine:
-            self._write([*mine, newest])
+        if newest not in own_secrets:
+            self._write([*own_secrets, newest])
         self._steps.clear()
         self._errors.clear()
         self.new, self.expelled = newest, gone
@@ -125,16 +125,19 @@ class Rotation:
             self.log.warn("a manual secret rotation was detected, so the automatic rotation is cancelled")
             self._end()
             return
-        for name in self._awaited():
+        for name in self._pending_nodes():
             if name not in self._asking:
                 self._send_secret(name)
-        self._go_on()
+        self._advance()
 
     def waits(self) -> dict[NodeName, str]:
         """The nodes that are not done, and why not."""
         if self.new is None:
             return {}
-        steps = {**{name: self._steps.get(name, RotationStep.NONE) for name in self._awaited()}, self._me: self.step}
+        steps = {
+            **{name: self._steps.get(name, RotationStep.NONE) for name in self._pending_nodes()},
+            self._me: self.step,
+        }
         return {name: self._errors.get(name, "") for name, step in steps.items() if step is not RotationStep.DONE}
 
     @property
@@ -142,12 +145,12 @@ class Rotation:
         """How far this node is."""
         return step_of(self._secrets(), self.new) if self.new is not None else RotationStep.NONE
 
-    def _awaited(self) -> list[NodeName]:
+    def _pending_nodes(self) -> list[NodeName]:
         return [name for name in self._others() or () if name not in self.expelled]
 
     def _send_secret(self, name: NodeName) -> None:
         """Send the new secret to a node, which responds with its rotation step."""
-        new, said = self.new, self.step
+        new, sent_step = self.new, self.step
         if new is None or name in self.expelled:
             return
         self._asking.add(name)
@@ -160,21 +163,21 @@ class Rotation:
             failure.trap(NebulaError)
             self._errors[name] = failure.getErrorMessage()
 
-        def over(_none: None) -> None:
+        def finished(_none: None) -> None:
             self._asking.discard(name)
-            self._go_on()
-            if (self.new, self.step) != (new, said):
+            self._advance()
+            if (self.new, self.step) != (new, sent_step):
                 self._send_secret(name)  # otherwise it would learn of the new step a second later
 
-        asked = self._calls.ask(name, rotate_secret, self._me, new.reveal(), sorted(self.expelled), said)
-        asked.addCallbacks(answered, failed).addBoth(over)
+        asked = self._calls.ask(name, rotate_secret, self._me, new.reveal(), sorted(self.expelled), sent_step)
+        asked.addCallbacks(answered, failed).addBoth(finished)
 
     def _heard(self, name: NodeName, secret: str, expelled: list[NodeName], step: int) -> int:
         """Handle another node's report of the new secret and its step. Return this node's step."""
         new = Secret(secret.encode())
         self.begin(new, expelled)
         self._note(name, new, step)
-        self._go_on()
+        self._advance()
         return step_of(self._secrets(), new)
 
     def _note(self, name: NodeName, new: Secret, step: int) -> None:
@@ -184,12 +187,12 @@ class Rotation:
                 self._steps.get(name, RotationStep.NONE), RotationStep(min(max(step, 0), RotationStep.DONE))
             )
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Take the next step if all others have taken this one."""
         if self.new is None or self._others() is None:
             return
         step, rest = self.step, [each for each in self._secrets() if each != self.new]
-        if any(self._steps.get(name, RotationStep.NONE) < step for name in self._awaited()):
+        if any(self._steps.get(name, RotationStep.NONE) < step for name in self._pending_nodes()):
             return
         if step is RotationStep.DONE:
             self._end()
@@ -199,7 +202,7 @@ class Rotation:
         except NebulaError as error:
             self._errors[self._me] = str(error)
         else:
-            self._go_on()  # a single node need not wait for others
+            self._advance()  # a single node need not wait for others
 
     def _write(self, secrets: Sequence[Secret]) -> None:
         """Write these to the file, and use them. :raises NebulaError: it cannot be written."""
@@ -271,9 +274,9 @@ class RotationOrder:
         """Register what other nodes ask."""
         self._rotation.serve_peers()
         try_writing_secrets.serve(self._calls, self._rotation.obstacle)
-        announce_expulsion.serve(self._calls, self._expelled)
+        announce_expulsion.serve(self._calls, self._on_expelled)
 
-    def _expelled(self) -> None:
+    def _on_expelled(self) -> None:
         """This node is to leave. One in foreign hands does not listen, and is locked out all the same."""
         if self._leaves:
             return  # a duplicate notification

@@ -187,18 +187,18 @@ class AssignedReplicas:
     def _finish_creation(self, group: GroupID) -> None:
         """Delete a new log again if its replica was deleted or moved away while it was created."""
         self._created.remove(group)
-        if self._assigned(group) is None:
+        if self._assigned_partition(group) is None:
             self._replicas.delete(group)
 
     def _new_log(self, group: GroupID) -> NewLog | None:
         """The log to create before the replica is opened; None if there is none. After a start, most are on disk."""
-        found = self._assigned(group) if self._current and group not in self._created else None
+        found = self._assigned_partition(group) if self._current and group not in self._created else None
         if found is None:
             return None
         _topic, tp, info = found
         return NewLog(group, str(tp), self._founders(info)) if self._replicas.can_create_soon(group, str(tp)) else None
 
-    def _assigned(self, group: GroupID) -> tuple[Topic, TopicPartition, PartitionPlacement] | None:
+    def _assigned_partition(self, group: GroupID) -> tuple[Topic, TopicPartition, PartitionPlacement] | None:
         """The partition of a group; None if it was deleted, or moved away from this node."""
         found = self._state.topics.by_group.get(group)
         if found is None:
@@ -213,7 +213,7 @@ class AssignedReplicas:
 
     def _open(self, group: GroupID) -> tuple[Replica, bool] | None:
         """Open one replica, unless it was deleted or moved away while it was queued."""
-        found = self._assigned(group)
+        found = self._assigned_partition(group)
         if found is None:
             return None
         topic, tp, info = found
@@ -226,7 +226,7 @@ class AssignedReplicas:
         replica = self._replicas.try_open(group, str(tp), self._founders(info), tp, segment_bytes, info.term)
         if replica is None:
             return None
-        _set(replica, info, *_configured(topic))
+        _set(replica, info, *_replica_configs(topic))
         return replica, info.replicas[0] == self._me
 
     def _is_awaited(self, group: GroupID, tp: TopicPartition) -> bool:
@@ -244,7 +244,7 @@ class AssignedReplicas:
 
     def _configure(self, topic: Topic, first: int = 0, end: int | None = None) -> None:
         """Apply the topic's configs to its open replicas."""
-        configured = _configured(topic)
+        configured = _replica_configs(topic)
         for info in topic.partitions[first:end]:
             replica = self._replicas.groups.get(info.group)
             if replica is not None:
@@ -264,7 +264,7 @@ class AssignedReplicas:
         return goals
 
 
-def _configured(topic: Topic) -> tuple[int, int, bool]:
+def _replica_configs(topic: Topic) -> tuple[int, int, bool]:
     segment_bytes, min_durable = (
         int(effective_config(topic.configs, name)) for name in ("segment.bytes", "min.insync.replicas")
     )

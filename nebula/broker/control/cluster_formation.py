@@ -100,28 +100,30 @@ def decide_formation(me: Voter, members: frozenset[NodeName], hellos: Hellos) ->
     :param members: the names that this node was started with, its own among them.
     :param hellos: the last hello of every peer that is connected.
     """
-    for _name, there in sorted(hellos.items()):
-        if there["cluster"]:
-            if list(me) in there["voters"]:
-                voters = tuple(Voter(*voter) for voter in there["voters"])
-                return FormationDecision(FormationStep.TAKE_UP, there["cluster"], voters, there.get("founded", 0))
-            return FormationDecision(FormationStep.JOIN, there["cluster"])
+    for _name, peer_hello in sorted(hellos.items()):
+        if peer_hello["cluster"]:
+            if list(me) in peer_hello["voters"]:
+                voters = tuple(Voter(*voter) for voter in peer_hello["voters"])
+                return FormationDecision(
+                    FormationStep.TAKE_UP, peer_hello["cluster"], voters, peer_hello.get("founded", 0)
+                )
+            return FormationDecision(FormationStep.JOIN, peer_hello["cluster"])
     missing = members - {me.node} - set(hellos)
     if missing:
         names = ", ".join(sorted(missing))
         return FormationDecision(
             FormationStep.WAIT, why=f"its first start requires all of --peers, and {names} cannot be reached yet"
         )
-    for name, there in sorted(hellos.items()):
-        if name in members and frozenset(there["members"]) != members:
+    for name, peer_hello in sorted(hellos.items()):
+        if name in members and frozenset(peer_hello["members"]) != members:
             return FormationDecision(
                 FormationStep.WAIT,
-                why=f"{name} is configured with the nodes {', '.join(there['members'])}, but this node with "
+                why=f"{name} is configured with the nodes {', '.join(peer_hello['members'])}, but this node with "
                 f"{', '.join(sorted(members))}: correct --peers",
             )
     if me.node != min(members):
         return FormationDecision(FormationStep.WAIT, why=f"waiting for {min(members)} to create the cluster")
-    others = (Voter(there["node"], there["incarnation"]) for there in hellos.values())
+    others = (Voter(peer_hello["node"], peer_hello["incarnation"]) for peer_hello in hellos.values())
     founded = min([NEWEST, *map(level_of, hellos.values())])
     return FormationDecision(FormationStep.CREATE, voters=tuple(sorted([me, *others])), founded=founded)
 
@@ -166,7 +168,9 @@ class ClusterFormation:
         if not is_one_machine(self._members):
             return decide_formation(me, self._members, hellos)
         relevant = {
-            name: there for name, there in hellos.items() if name in self._members or counts_as_member(there, me.node)
+            name: peer_hello
+            for name, peer_hello in hellos.items()
+            if name in self._members or counts_as_member(peer_hello, me.node)
         }
         decision = decide_formation(me, self._members, relevant)
         if decision.step is not FormationStep.CREATE:

@@ -50,9 +50,9 @@ class ClusterLevel:
     def known(self) -> dict[NodeName, Level | None]:
         """The highest level that each registered node knows; None if it cannot be reached."""
         hellos = self._links.hellos()
-        mine = self._view.me.node
+        own_name = self._view.me.node
         return {
-            name: NEWEST if name == mine else level_of(hellos[name]) if name in hellos else None
+            name: NEWEST if name == own_name else level_of(hellos[name]) if name in hellos else None
             for name in sorted(self._view.state.nodes)
         }
 
@@ -84,14 +84,14 @@ class ClusterLevel:
             return fail(
                 ClusterChangeRefused(f"the cluster is at level {now} and can be raised to {NEWEST}, not to {level}")
             )
-        away = [name for name, knows in known.items() if knows is None]
+        down = [name for name, knows in known.items() if knows is None]
         behind = [name for name, knows in known.items() if knows is not None and knows < level]
         if behind:
             return fail(OlderNodes(f"{', '.join(behind)} still run an older release of Nebula: upgrade them first"))
-        if away:
+        if down:
             return fail(
                 OlderNodes(
-                    f"{', '.join(away)} cannot be reached, and may run an older release: start them, or remove them"
+                    f"{', '.join(down)} cannot be reached, and may run an older release: start them, or remove them"
                 )
             )
         return Deferred.fromCoroutine(self._prepare_and_submit(level))

@@ -177,13 +177,13 @@ class Controller:
         if name == self.leader:
             self._asked[response] = name
 
-        def over(outcome: Any) -> None:
+        def finished(outcome: Any) -> None:
             self._asked.pop(response, None)
             self._late.discard(response)
             if not response.called:
                 response.callback(outcome)  # a Failure too
 
-        call.addBoth(over)
+        call.addBoth(finished)
         return response
 
     def tick(self) -> None:
@@ -239,9 +239,9 @@ class Controller:
         )
         find_controller.serve(self._calls, lambda: (self.leader, self.replica.term))
         get_read_point.serve(self._calls, self.read_point_here)
-        find_departed_replicas.serve(self._calls, self._departed)
+        find_departed_replicas.serve(self._calls, self._departed_groups)
 
-    def _departed(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
+    def _departed_groups(self, name: NodeName, groups: list[GroupID]) -> list[GroupID]:
         """As the leader, whose state is current, return those of `groups` that the node `name` no
         longer needs to store."""
         if not self.knows_all:
@@ -313,7 +313,7 @@ class Controller:
                 return
             if self._grown >= until:
                 self._resting = True
-                self._later(self._go_on)
+                self._later(self._resume)
                 return
             chunks = self.replica.log.read_records_at(self.applied, APPLY_BYTES, commit.offset)
             if not chunks:
@@ -322,7 +322,7 @@ class Controller:
                 self._apply_chunk(chunk)
         self.replica.applied_to(commit)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         self._resting = False
         self.replica.touch()
 

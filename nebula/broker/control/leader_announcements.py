@@ -28,7 +28,7 @@ class LeaderAnnouncements:
         self._replicas = replicas
         self._links = links
         self._reactor = reactor
-        self._news: list[Replica] = []
+        self._unannounced: list[Replica] = []
         """New leaderships that have not been announced yet."""
         self._missed: set[NodeName] = set()
         """The nodes that have not confirmed an announcement."""
@@ -43,14 +43,14 @@ class LeaderAnnouncements:
         """Record a new leadership. Announcements are batched per reactor turn, because a node failure moves many
         leaderships at once.
         """
-        if not self._news:
+        if not self._unannounced:
             at_turn_end(self._reactor, self._spread)
-        self._news.append(replica)
+        self._unannounced.append(replica)
 
     def _spread(self) -> None:
-        news, self._news = self._news, []
+        unannounced, self._unannounced = self._unannounced, []
         for name in (*self._links.hellos(), *sorted(set(self._links.relays) - self._links.hellos().keys())):
-            self._announce_to(name, news)
+            self._announce_to(name, unannounced)
 
     def announce_all(self, name: NodeName) -> None:
         """Announce all leaderships to a newly connected node, which may have missed some."""

@@ -87,18 +87,20 @@ class LoneReplicas:
             if found is None:
                 continue
             lost, others = found
-            go_on = partial(self._go_on, replica, lost, state.changes_members_in_markers(replica.group))
+            continue_alone = partial(
+                self._continue_alone, replica, lost, state.changes_members_in_markers(replica.group)
+            )
             if not others:
-                go_on()
+                continue_alone()
             elif asked < ASKED_AT_ONCE:
                 asked += 1
                 calls = [self._calls.ask(name, may_be_voter, replica.group, replica.members.since) for name in others]
                 gatherResults(calls, consumeErrors=True).addCallbacks(
-                    lambda answers, go_on=go_on: None if any(answers) else go_on(),
+                    lambda answers, continue_alone=continue_alone: None if any(answers) else continue_alone(),
                     lambda _unreachable: None,
                 )
 
-    def _go_on(self, replica: Replica, lost: Voter, in_marker: bool) -> None:
+    def _continue_alone(self, replica: Replica, lost: Voter, in_marker: bool) -> None:
         if replica.stopped or replica.leads:
             return  # it took a while to ask
         self.log.warn(

@@ -106,7 +106,7 @@ class ClusterMembership(NodeService, ReplicaListener):
         self.mover = ReplicaMover(
             replicas,
             host.presence.reached,
-            self._reached,
+            self._report_reassignment,
             lambda voter: links.is_stable(voter.node, settings.leader_return),
             lambda group: self.view.state.changes_members_in_markers(group),
             may_take_over,
@@ -189,7 +189,7 @@ class ClusterMembership(NodeService, ReplicaListener):
             )
             return host.drain.disk_failed(error)
         later = partial(self._clock.callLater, 0)
-        controller = Controller(replica, self._calls, self._any_member, later, self._applied, self._restored)
+        controller = Controller(replica, self._calls, self._any_member, later, self._on_applied, self._on_restored)
         controller.propagation = Propagation(self._clock, self._calls, partial(self._live_followers, replica))
         controller.serve_peers()
         self.view.follow(controller)
@@ -199,7 +199,7 @@ class ClusterMembership(NodeService, ReplicaListener):
         with replicas.together():
             opened = _some(files, self._clock.seconds)
             host.dormancy.election_queue.begin()
-            self._restored(controller.state)
+            self._on_restored(controller.state)
         replicas.begin_elections(self._links.connected)
         self._opened_some(files, opened)
 
@@ -243,14 +243,14 @@ class ClusterMembership(NodeService, ReplicaListener):
 
     # ── what the controller decides ─────────────────────────────────────────────────────────────────────────────────
 
-    def _applied(self, command: Command, outcome: Result) -> None:
+    def _on_applied(self, command: Command, outcome: Result) -> None:
         self._level_changed()
         self.assignment.applied(self.view.state, command, outcome)
         self.view.applied(command, outcome)
         self._removal.applied(command)
         self.registration.applied(command)
 
-    def _restored(self, before: ClusterState) -> None:
+    def _on_restored(self, before: ClusterState) -> None:
         self._level_changed()
         self.assignment.restored(self.view.state)
         self.view.restored(before)
@@ -347,7 +347,7 @@ class ClusterMembership(NodeService, ReplicaListener):
             else:
                 compact()
 
-    def _reached(self, group: GroupID, goal: tuple[Voter, ...]) -> None:
+    def _report_reassignment(self, group: GroupID, goal: tuple[Voter, ...]) -> None:
         """Report a finished reassignment to the controller. A lost report is repeated at the next tick."""
         submitted = self.view.submit(FinishReassign(group, tuple(voter.node for voter in goal)))
         submitted.addErrback(lambda failure: failure.trap(NebulaError) and None)

@@ -38,7 +38,7 @@ class ProducerIds:
         """`allocate` requests a number of IDs, and fires with the first as ``{"first": ...}``."""
         self._allocate = allocate
         self._next = self._end = 0
-        self._asked = False
+        self._is_requesting = False
         self._waiting: deque[Deferred[int]] = deque()
         """The pending requests for an ID, bounded by the limits of their connections."""
 
@@ -46,24 +46,24 @@ class ProducerIds:
         """Fire with an unused ID, or fail with the controller's error."""
         waiter: Deferred[int] = Deferred()
         self._waiting.append(waiter)
-        self._give()
+        self._serve_waiters()
         return waiter
 
-    def _give(self) -> None:
+    def _serve_waiters(self) -> None:
         while self._waiting and self._next < self._end:
             self._next += 1
             self._waiting.popleft().callback(self._next - 1)
-        if self._waiting and not self._asked:
-            self._asked = True
-            self._allocate(BLOCK).addCallbacks(self._allocated, self._refused)
+        if self._waiting and not self._is_requesting:
+            self._is_requesting = True
+            self._allocate(BLOCK).addCallbacks(self._on_allocated, self._on_refused)
 
-    def _allocated(self, block: Any) -> None:
-        self._asked = False
+    def _on_allocated(self, block: Any) -> None:
+        self._is_requesting = False
         self._next, self._end = block["first"], block["first"] + BLOCK
-        self._give()
+        self._serve_waiters()
 
-    def _refused(self, failure: Any) -> None:
-        self._asked = False
+    def _on_refused(self, failure: Any) -> None:
+        self._is_requesting = False
         waiting, self._waiting = self._waiting, deque()
         for waiter in waiting:
             waiter.errback(failure.value)

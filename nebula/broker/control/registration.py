@@ -39,25 +39,25 @@ class Registration:
         self._forgotten = False
         """Whether a peer reports that this node was unregistered while it was down.
         The local log may not show that yet."""
-        self._asking = False
+        self._is_requesting = False
         """Whether a request to the controller is in flight."""
         self._read_point: Offset | None = None
         """The controller's commit offset, as its leader reported it after this node started."""
 
     def tick(self) -> None:
         """Register this node if its registration is missing or outdated. Otherwise continue catching up."""
-        controller, wanted = self._view.controller, self._wanted()
+        controller, wanted = self._view.controller, self._desired_registration()
         if controller is None or wanted is None or self._stopped:
             return
         known = controller.state.nodes.get(wanted.name)
         if known is not None and _matches(known, wanted) and not self._forgotten:
             if not self._view.caught_up:
                 self._catch_up(controller)
-        elif not self._asking:
-            self._asking = True
-            controller.submit(wanted).addCallback(self._registered).addBoth(self._answered)
+        elif not self._is_requesting:
+            self._is_requesting = True
+            controller.submit(wanted).addCallback(self._on_registered).addBoth(self._on_response)
 
-    def _wanted(self) -> RegisterNode | None:
+    def _desired_registration(self) -> RegisterNode | None:
         """The desired registration of this node; None until all its listeners are bound."""
         me, at = self._view.me, self._addresses
         if at.client_addresses is None:
@@ -76,18 +76,18 @@ class Registration:
             self._rack if self._view.finalized(RACKS) else "",
         )
 
-    def _registered(self, _outcome: object) -> None:
+    def _on_registered(self, _outcome: object) -> None:
         self._forgotten = False
 
-    def _answered(self, _outcome: object) -> None:
-        self._asking = False
+    def _on_response(self, _outcome: object) -> None:
+        self._is_requesting = False
 
     def _catch_up(self, controller: Controller) -> None:
         """Ready once everything that was decided before this start is applied here: a client must not miss a topic."""
-        if self._read_point is None and not self._asking:
-            self._asking = True
+        if self._read_point is None and not self._is_requesting:
+            self._is_requesting = True
             asked = controller.read_point().addCallback(self._on_read_point)
-            asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._answered)
+            asked.addErrback(lambda failure: failure.trap(NebulaError)).addBoth(self._on_response)
         if self._read_point is not None and controller.applied >= self._read_point:
             self._caught_up()
 
@@ -99,9 +99,9 @@ class Registration:
         """Try the next startup step without waiting for a tick, after a leader,
         a response or this node's registration has appeared."""
         if not self._view.caught_up:
-            at_turn_end(self._reactor, self._go_on)
+            at_turn_end(self._reactor, self._tick_until_caught_up)
 
-    def _go_on(self) -> None:
+    def _tick_until_caught_up(self) -> None:
         if not self._view.caught_up:
             self.tick()
 

@@ -194,9 +194,9 @@ class ReplicaMover:
         if gone != self._replicas.me:
             self._change(replica, set(members.voters) - {gone}, set(members.learners) | ({gone} & followers))
             return
-        heir = next((v for v in goal if self._connected(v) and members.has_caught_up(v)), None)
-        if heir is not None:
-            members.transfer(heir)  # its successor removes it, without an election in between
+        successor = next((v for v in goal if self._connected(v) and members.has_caught_up(v)), None)
+        if successor is not None:
+            members.transfer(successor)  # its successor removes it, without an election in between
 
     def _recorded(self, replica: Replica) -> bool:
         """Whether the log has a committed membership entry. An earlier leader's entry is committed once this leader is

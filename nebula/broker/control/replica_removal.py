@@ -31,7 +31,7 @@ class ReplicaRemoval:
         self._calls = calls
         self.due = True
         """Whether a replica may have left: set at startup, and whenever a reassignment to other nodes ends."""
-        self._asking = False
+        self._is_requesting = False
 
     def applied(self, command: Command) -> None:
         """Schedule a check if `command` moved a replica away. New partitions are also reported as settled, and checking
@@ -41,7 +41,7 @@ class ReplicaRemoval:
             self.due = True
 
     def tick(self, controller: Controller) -> None:
-        if not self.due or self._asking:
+        if not self.due or self._is_requesting:
             return
         me, state = self._replicas.me.node, controller.state
         gone = state.departed(me, self._replicas.held())
@@ -51,12 +51,12 @@ class ReplicaRemoval:
         elif controller.knows_all:
             self._delete(groups, controller)
         elif controller.leader not in (None, me):
-            self._asking = True
+            self._is_requesting = True
             asked = self._calls.ask(controller.leader, find_departed_replicas, me, groups)
-            asked.addCallbacks(self._delete, lambda _gone: None, (controller,)).addBoth(self._over)
+            asked.addCallbacks(self._delete, lambda _gone: None, (controller,)).addBoth(self._on_finished)
 
-    def _over(self, _outcome: object) -> None:
-        self._asking = False
+    def _on_finished(self, _outcome: object) -> None:
+        self._is_requesting = False
 
     def _delete(self, groups: list[GroupID], controller: Controller) -> None:
         """Delete the replicas that the controller has released,

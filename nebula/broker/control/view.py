@@ -155,7 +155,7 @@ class ClusterView(ReplicaListener):
             self._unled.clear()
             for group in outcome["groups"]:
                 self._hints.pop(group, None)
-            self._deleted(command.name, outcome["topic_id"])
+            self._notify_deleted(command.name, outcome["topic_id"])
         if isinstance(command, RecreatePartition) and "error" not in outcome:
             self._hints.pop(command.group, None)
             self._unled.pop(command.group, None)
@@ -168,14 +168,14 @@ class ClusterView(ReplicaListener):
     def restored(self, before: ClusterState) -> None:
         """The state came from a snapshot, this node's own or the leader's, and replaces `before`."""
         for topic_id in before.topics.by_id.keys() - self.state.topics.by_id.keys():
-            self._deleted(before.topics.by_id[topic_id].name, topic_id)
+            self._notify_deleted(before.topics.by_id[topic_id].name, topic_id)
         for listener in self._listeners:
             listener.restored()
         self._hints = {group: hint for group, hint in self._hints.items() if not self._is_deleted(group)}
         self._unled.clear()
         self._waits.changed()
 
-    def _deleted(self, name: str, topic_id: str) -> None:
+    def _notify_deleted(self, name: str, topic_id: str) -> None:
         for listener in self._listeners:
             listener.topic_deleted(name, topic_id)
 
@@ -183,7 +183,7 @@ class ClusterView(ReplicaListener):
         """Whether the group belonged to a deleted topic. Group IDs only grow, so a higher one may still be created."""
         return CONTROLLER < group < self.state.next_group and group not in self.state.topics.by_group
 
-    def _changed(self, name: str) -> None:
+    def _notify_changed(self, name: str) -> None:
         for listener in self._listeners:
             listener.topic_changed(name)
 
@@ -206,7 +206,7 @@ class ClusterView(ReplicaListener):
 
     def members_changed(self, replica: Replica) -> None:
         if replica.tp is not None:
-            self._changed(replica.tp.topic)
+            self._notify_changed(replica.tp.topic)
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         self.members_changed(replica)
@@ -228,8 +228,10 @@ class ClusterView(ReplicaListener):
     def is_isolated(self) -> bool:
         """Whether this node has working links to no majority, while the others may form one.
         It then misses their elections."""
-        away = [name for name in self.state.nodes if name in self.behind_cut_links or not self.is_there(name)]
-        return 2 * sum(not self._links.ended(name) for name in away) > len(self.state.nodes)
+        unreachable_nodes = [
+            name for name in self.state.nodes if name in self.behind_cut_links or not self.is_there(name)
+        ]
+        return 2 * sum(not self._links.ended(name) for name in unreachable_nodes) > len(self.state.nodes)
 
     def up(self) -> dict[NodeName, str]:
         """The nodes that are there, this one too, and the incarnations of their disks."""
@@ -264,7 +266,7 @@ class ClusterView(ReplicaListener):
     def live_leader(self, group: GroupID) -> tuple[NodeName | None, Term]:
         """Like `leader`, but no leader if this node is not connected to it."""
         name, term = self.leader(group)
-        if name is None or not (name == self.me.node or self._reached(group, name)):
+        if name is None or not (name == self.me.node or self._is_leader_reachable(group, name)):
             return None, term
         self._unled.pop(group, None)
         return name, term
@@ -277,7 +279,7 @@ class ClusterView(ReplicaListener):
             return fail(NotLeading(f"{TopicPartition(*tp) if tp else f'Raft group {group}'} has no leader"))
         return self._links.peer_calls.ask_in_term(name, group, term, call, *args, **none)
 
-    def _reached(self, group: GroupID, name: NodeName) -> bool:
+    def _is_leader_reachable(self, group: GroupID, name: NodeName) -> bool:
         """Whether the leader is reachable. A node that came back with a different disk is not the leader (if the disk
         is known), and a node that is missing from the broker list is never reported as leader.
         """
@@ -317,7 +319,7 @@ class ClusterView(ReplicaListener):
     def _hint_changed(self, group: GroupID) -> None:
         tp = self.state.topics.by_group.get(group)
         if tp is not None:
-            self._changed(tp[0])
+            self._notify_changed(tp[0])
 
     # ── waiting ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -337,11 +339,11 @@ class ClusterView(ReplicaListener):
         if controller is None:
             return succeed(None)
 
-        def heard(_none: None) -> Deferred[None]:
+        def wait_until_applied(_none: None) -> Deferred[None]:
             decided = peer_check.decided
             return self.wait_until(lambda: controller.applied >= decided, CATCH_UP_WAIT_S)
 
-        return peer_check.wait().addCallback(heard)
+        return peer_check.wait().addCallback(wait_until_applied)
 
     async def confirm_state(self) -> bool:
         """Whether this node has applied all commands committed before this call.
@@ -406,9 +408,9 @@ class UnreachableNodes:
     Reachability is polled, so a failure is noticed up to a second late.
     """
 
-    def __init__(self, clock: Callable[[], float], there: Callable[[NodeName], bool]) -> None:
+    def __init__(self, clock: Callable[[], float], is_reachable: Callable[[NodeName], bool]) -> None:
         self._clock = clock
-        self._there = there
+        self._there = is_reachable
         self._since: dict[NodeName, float] = {}
         """When each unreachable registered node was first missed."""
         self._has_majority = True
@@ -460,33 +462,33 @@ class PeerCheck:
         """The highest end of the controller's log that a peer has reported."""
         self._asked = WaitList[None]()
         """The callers waiting for the next round."""
-        self._going = False
+        self._in_progress = False
 
     def wait(self) -> Deferred[None]:
         """Fires when all peers have responded or are gone, at the latest after the time of two rounds. Never fails."""
         done = self._asked.add()
-        if not self._going:
+        if not self._in_progress:
             self._round()
         return done
 
     def _round(self) -> None:
-        asked, self._asked, self._going = self._asked, WaitList(), True
+        asked, self._asked, self._in_progress = self._asked, WaitList(), True
 
-        def over() -> None:
-            self._going = False
+        def finished() -> None:
+            self._in_progress = False
             if self._asked:
                 self._round()
             asked.fire(None)
 
-        PeerCheckRound(self, over).begin()
+        PeerCheckRound(self, finished).begin()
 
 
 class PeerCheckRound:
     """One question to all peers. A peer that hangs is waited for until NOTICE_S, the controller until DECISION_S."""
 
-    def __init__(self, peer_check: PeerCheck, over: Callable[[], None]) -> None:
+    def __init__(self, peer_check: PeerCheck, finished: Callable[[], None]) -> None:
         self._peer_check = peer_check
-        self._over = over
+        self._on_finished = finished
         self._silent = dict.fromkeys(peer_check.links.hellos())
         self._late = False
         self._timers = [
@@ -496,10 +498,10 @@ class PeerCheckRound:
 
     def begin(self) -> None:
         for name in [*self._silent]:
-            self._peer_check.links.peer_calls.ask(name, get_applied_offset).addBoth(self._heard, name)
+            self._peer_check.links.peer_calls.ask(name, get_applied_offset).addBoth(self._on_response, name)
         self._check()
 
-    def _heard(self, response: object, name: NodeName) -> None:
+    def _on_response(self, response: object, name: NodeName) -> None:
         if isinstance(response, int):
             self._peer_check.decided = max(self._peer_check.decided, response)
         self._silent.pop(name, None)
@@ -519,7 +521,7 @@ class PeerCheckRound:
             if timer.active():
                 timer.cancel()
         if timers:
-            self._over()
+            self._on_finished()
 
 
 class BoundedWaits:
@@ -528,7 +530,7 @@ class BoundedWaits:
     def __init__(self, reactor: Clock) -> None:
         self._reactor = reactor
         self._waits: dict[Deferred[None], Callable[[], bool]] = {}
-        self._look_soon = Once(partial(at_turn_end, reactor), self._begin_pass)
+        self._check_soon = Once(partial(at_turn_end, reactor), self._begin_pass)
         self._unchecked: deque[Deferred[None]] = deque()
         """The rest of the current pass."""
         self._needs_pass = False
@@ -542,17 +544,17 @@ class BoundedWaits:
         self._waits[done] = check
         timer = self._reactor.callLater(seconds, self._end, done)
 
-        def over(outcome: None) -> None:
+        def finished(outcome: None) -> None:
             if timer.active():
                 timer.cancel()
             return outcome
 
-        return done.addBoth(over)
+        return done.addBoth(finished)
 
     def changed(self) -> None:
         """Schedule one check of the waiting conditions at the end of this reactor turn."""
         if self._waits:
-            self._look_soon()
+            self._check_soon()
 
     def _begin_pass(self) -> None:
         self._needs_pass = True

@@ -56,7 +56,10 @@ def count_letters(
         for at, header in walk(chunk):
             if header.is_control or (
                 header.is_transactional
-                and any(who == header.producer_id and low <= header.base_offset < high for who, low, high in aborted)
+                and any(
+                    producer_id == header.producer_id and low <= header.base_offset < high
+                    for producer_id, low, high in aborted
+                )
             ):
                 continue
             with suppress(InvalidBatch):  # no consumer can read it either
@@ -118,11 +121,11 @@ class LetterTally:
             self._spans.insert(at, span := CountedSpan(first, end))
         span.end, span.nbytes = end, span.nbytes + nbytes
         for key, count in counts.items():
-            kept = self._bounded(key)
+            kept = self._bounded_key(key)
             add_count(span.counts, kept, count)
             add_count(self.totals, kept, count)
 
-    def _bounded(self, key: ErrorKey) -> ErrorKey:
+    def _bounded_key(self, key: ErrorKey) -> ErrorKey:
         """The key, or a more general one if there are too many. Errors can quote anything."""
         for limit, pattern in (MAX_PATTERNS, key.pattern), (MAX_TYPES, key.pattern.partition(":")[0]), (MAX_GROUPS, ""):
             if (candidate := ErrorKey(key.group, pattern)) in self.totals or len(self.totals) < limit:

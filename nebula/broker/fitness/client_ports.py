@@ -112,9 +112,9 @@ class ClientPorts:
         for name, peer in self._running.items():
             if not peer.is_asked:
                 peer.is_asked = True
-                self._peers.peer_calls.ask(name, probe_client_ports, self._me, bound).addBoth(self._responded, peer)
+                self._peers.peer_calls.ask(name, probe_client_ports, self._me, bound).addBoth(self._on_response, peer)
 
-    def _responded(self, outcome: Any, peer: _ProbingPeer) -> None:
+    def _on_response(self, outcome: Any, peer: _ProbingPeer) -> None:
         peer.is_asked = False
         peer.responses += 1
         peer.failures = dict(outcome) if probe_client_ports.is_result(outcome) else {}

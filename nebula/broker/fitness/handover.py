@@ -95,9 +95,9 @@ class Handover:
             if transfer is not None and transfer.term == replica.term:
                 if now >= transfer.began + TRANSFER_S and transfer.commit == replica.commit < replica.end:
                     self._step_down(replica)
-            elif begun < MAX_TRANSFERS and (heir := self._heir(replica)) is not None:
+            elif begun < MAX_TRANSFERS and (successor := self._choose_successor(replica)) is not None:
                 self._transfers[replica.group] = _Transfer(replica.term, replica.commit, now)
-                replica.members.transfer(heir)
+                replica.members.transfer(successor)
                 begun += 1
         return begun > 0
 
@@ -109,14 +109,14 @@ class Handover:
         return (replica for replica in in_order if replica is not None and replica.leads)
 
     def _step_down(self, replica: Replica) -> None:
-        heir = self._heir(replica)
-        if heir is not None:
-            replica.members.step_down_for(heir)
+        successor = self._choose_successor(replica)
+        if successor is not None:
+            replica.members.step_down_for(successor)
 
-    def _heir(self, replica: Replica) -> Voter | None:
+    def _choose_successor(self, replica: Replica) -> Voter | None:
         """The fittest voter, if it is fitter than this node and can be elected (rules 1, 2, 5 and 6)."""
         fitness, members = self.fitness, replica.members
-        must_go = self._me in fitness.unfit or replica.group in fitness.stalled
+        must_transfer = self._me in fitness.unfit or replica.group in fitness.stalled
         own_cuts = fitness.count_cuts(self._me, replica)
         may_add_cuts = replica.group != CONTROLLER or replica.group in fitness.stalled
         fitter = [
@@ -124,7 +124,7 @@ class Handover:
             for voter in members.voters
             if voter.node != self._me
             and voter.node not in fitness.unfit
-            and (must_go or fitness.count_cuts(voter.node, replica) < own_cuts)
+            and (must_transfer or fitness.count_cuts(voter.node, replica) < own_cuts)
             and (may_add_cuts or fitness.count_cuts(voter.node, replica) <= own_cuts)
             and self._is_reached(voter)
             and (members.has_caught_up(voter) or not replica.elected)
@@ -134,8 +134,8 @@ class Handover:
             fitter, key=lambda each: (-fitness.count_cuts(each.node, replica), members.progress(each)), default=None
         )
 
-    def _is_electable(self, replica: Replica, heir: Voter) -> bool:
-        """Whether `heir` can win an election, and then commit (rule 5; membership rule 5)."""
+    def _is_electable(self, replica: Replica, successor: Voter) -> bool:
+        """Whether `successor` can win an election, and then commit (rule 5; membership rule 5)."""
         fitness, members = self.fitness, replica.members
         is_working = fitness.accepts_writes or replica.group == CONTROLLER
         may_be_behind = not (is_working and replica.elected)
@@ -147,4 +147,4 @@ class Handover:
             or (self._is_reached(voter) and (may_be_behind or members.has_caught_up(voter)))
         ]
         failures = fitness.failures.at_worst() if is_working else fitness.failures
-        return failures.has_quorum(heir.node, running, majority_of(len(members.voters)))
+        return failures.has_quorum(successor.node, running, majority_of(len(members.voters)))

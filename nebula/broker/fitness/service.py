@@ -205,7 +205,7 @@ class NodeFitness(NodeService):
         self._recent_cuts.tick(now, cut_links, unanswered, {self._me, *self.links.statuses})
         cuts, recent_cuts = _peers_by_node(cut_links), _peers_by_node(self._recent_cuts.links)
         self.client_ports.tick(name for name in self.links.statuses if name not in cuts.get(self._me, ()))
-        stalled = self._stalled(elapsed, cuts)
+        stalled = self._stalled_leaders(elapsed, cuts)
         self._judge(self._observe(elapsed, recent_cuts, stalled), now)
         self._update_view(cuts)
         was_unfit, unfit = self._is_unfit, self._unfit_nodes()
@@ -262,12 +262,12 @@ class NodeFitness(NodeService):
 
     def _failures(self, cuts: frozenset[NodePair], suspected_cuts: frozenset[NodePair]) -> PartialFailures:
         """The failures that decide whether a node can be elected."""
-        slow = self._failing(lambda check: check.storage is Storage.UNRELIABLE)
+        slow = self._failing_nodes(lambda check: check.storage is Storage.UNRELIABLE)
         # A peer does not report how slow it is.
         # If all disks are slow and the election timeout allows for this one, it stands for all.
         if not 0 < self._data.slow_syncs.latest_s <= self._election_timeout / SYNCS_PER_ELECTION:
             slow.update(each.node for each in self._statuses() if each.was_sync_slow)
-        unwritable = self._failing(lambda check: check.storage is Storage.FAILED)
+        unwritable = self._failing_nodes(lambda check: check.storage is Storage.FAILED)
         unwritable |= self._cluster.unwritable_disks() - self._cluster.hung_disks  # earlier releases have no status
         return PartialFailures(frozenset(unwritable), cuts, suspected_cuts, unreliable=frozenset(slow))
 
@@ -290,7 +290,7 @@ class NodeFitness(NodeService):
         self._metadata_lag = applied, lag_s
         return lag_s
 
-    def _stalled(self, elapsed: float, cuts: dict[NodeName, set[NodeName]]) -> list[Replica]:
+    def _stalled_leaders(self, elapsed: float, cuts: dict[NodeName, set[NodeName]]) -> list[Replica]:
         """The leaders whose commits stand still for no known reason."""
         before, self._commit_waits = self._commit_waits, {}
         steady, self._steady.stalled = self._steady.stalled, {}
@@ -328,7 +328,7 @@ class NodeFitness(NodeService):
             else:
                 self.log.warn("{finding} {advice}", finding=finding, advice=self._advice(check))
 
-    def _failing(self, matters: Callable[[FitnessCheck], bool]) -> set[NodeName]:
+    def _failing_nodes(self, matters: Callable[[FitnessCheck], bool]) -> set[NodeName]:
         """The nodes that fail a check that matters. A check of a later release is assumed to."""
         statuses = self._statuses()
         return {
@@ -340,12 +340,12 @@ class NodeFitness(NodeService):
         # A certificate that all nodes share expires on all. Other listeners may work, so other faults must still move
         # leaderships.
         ignored = CLIENT_PORTS if all(CLIENT_PORTS.name in each.unfit for each in self._statuses()) else None
-        unfit = self._failing(lambda check: check.affects_all and check is not ignored)
+        unfit = self._failing_nodes(lambda check: check.affects_all and check is not ignored)
         return unfit | self._cluster.unwritable_disks()
 
     def _update_view(self, cuts: dict[NodeName, set[NodeName]]) -> None:
         cluster = self._cluster
-        cluster.hung_disks = frozenset(self._failing(lambda check: check.storage is not Storage.RELIABLE))
+        cluster.hung_disks = frozenset(self._failing_nodes(lambda check: check.storage is not Storage.RELIABLE))
         before, cluster.behind_cut_links = (
             cluster.behind_cut_links,
             frozenset(filter(self.links.can_call, cuts.get(self._me, ()))),

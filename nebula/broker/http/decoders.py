@@ -50,7 +50,7 @@ def describe_bytes(
     if data is None:
         return None
     data = bytes(data)
-    kind, text = _decoded(data, topic, part, decoders or {}) or by_schema or _recognised(data, cut)
+    kind, text = _try_decoders(data, topic, part, decoders or {}) or by_schema or _detect_format(data, cut)
     return {"kind": kind, "text": text[:cut], "bytes": len(data), "cut": len(text) > cut}
 
 
@@ -59,7 +59,7 @@ def describe_hidden_bytes(data: Buffer | None) -> RecordPart | None:
     return None if data is None else {"kind": "hidden", "text": "", "bytes": len(data), "cut": False}
 
 
-def _decoded(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]) -> tuple[str, str] | None:
+def _try_decoders(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]) -> tuple[str, str] | None:
     for name, decode in decoders.items():
         try:
             found = decode(topic, part, data)
@@ -70,7 +70,7 @@ def _decoded(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]
     return None
 
 
-def _recognised(data: bytes, cut: int) -> tuple[str, str]:
+def _detect_format(data: bytes, cut: int) -> tuple[str, str]:
     try:
         text = data.decode()
     except UnicodeDecodeError:

@@ -57,10 +57,10 @@ def unavailable(request: Request, reason: bytes) -> bytes:
 class Stream:
     """One reader of server-sent events."""
 
-    def __init__(self, request: Request, reactor: IReactorTime, over: Callable[[Stream], None]) -> None:
+    def __init__(self, request: Request, reactor: IReactorTime, on_closed: Callable[[Stream], None]) -> None:
         self._request = request
         self._reactor = reactor
-        self._over = over
+        self._on_closed = on_closed
         self._waiting: deque[bytes] = deque()
         self._bytes = 0
         """The size of the queued events."""
@@ -102,7 +102,7 @@ class Stream:
             self.stop()
             self._timer.cancel()
             self._waiting.clear()
-            self._over(self)
+            self._on_closed(self)
 
     # The producer interface, which the request calls.
 
@@ -168,7 +168,7 @@ class Events(Resource):
             return NOT_DONE_YET
         kinds = set(parse_query(request.uri).get("kind", ()))
 
-        def tell(event: Event) -> None:
+        def send_event(event: Event) -> None:
             if stream.closed or (kinds and event["kind"] not in kinds):
                 return
             try:
@@ -178,7 +178,7 @@ class Events(Resource):
             else:
                 stream.send(message(event, event["id"]))
 
-        stream.stop = self._source.listen(tell)
+        stream.stop = self._source.listen(send_event)
         seen = request.getHeader(b"last-event-id") or b""
         after = int(seen) if seen.isdigit() and len(seen) < 19 else 0
         recent = self._source.recent
@@ -186,7 +186,7 @@ class Events(Resource):
             after = 0  # the number is of another life of this node
         for event in recent:
             if event["id"] > after:
-                tell(event)
+                send_event(event)
         return NOT_DONE_YET
 
     def close(self) -> None:

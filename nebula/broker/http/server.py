@@ -191,10 +191,10 @@ class QuietSite(Site):
     displayTracebacks = False
     has_tls: Callable[[], bool] = staticmethod(lambda: False)
     """Returns whether the port also accepts TLS."""
-    check: Callable[[str, str, bool], object] = staticmethod(lambda _said, _host, _whole: None)
+    check: Callable[[str, str, bool], object] = staticmethod(lambda _authorization, _host, _whole: None)
     """Takes an `Authorization` header and an address, and fails if that client may not see the pages or,
     if the third argument is true, the pages in WHOLE."""
-    prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _said, _host: None)
+    prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _authorization, _host: None)
     """Verifies the password in an `Authorization` header, before `check` and the console look up the user."""
 
     origins: frozenset[str] = frozenset()
@@ -330,8 +330,8 @@ class HttpServer(NodeService):
         return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
 
     def _health(self) -> PageResource:
-        wrong = self._source.alive()
-        return (503, TEXT, f"{wrong}\n".encode()) if wrong else (200, TEXT, b"alive\n")
+        problem = self._source.alive()
+        return (503, TEXT, f"{problem}\n".encode()) if problem else (200, TEXT, b"alive\n")
 
     def _ready(self) -> Deferred[PageResource]:
         def render_readiness(missing: list[str]) -> PageResource:
@@ -371,8 +371,8 @@ def host_of(request: Request) -> str:
 
 def is_in_clear(request: Request) -> bool:
     """Whether the request could be read in transit."""
-    here = getattr(request.getHost(), "host", "")
-    return not request.isSecure() and is_address(here) and not is_loopback(here)
+    local_address = getattr(request.getHost(), "host", "")
+    return not request.isSecure() and is_address(local_address) and not is_loopback(local_address)
 
 
 def sent_on(request: Request) -> tuple[int, str]:
@@ -383,10 +383,10 @@ def sent_on(request: Request) -> tuple[int, str]:
     plaintext first.
     """
     host, path = host_of(request), request.uri.decode("latin-1")
-    there = f"https://{host}{path}" if HOST.fullmatch(host) and path.startswith("/") else ""
-    if there and request.method in (b"GET", b"HEAD") and request.getHeader(b"authorization") is None:
-        request.setHeader(b"location", there.encode("latin-1"))
-        return 307, f"This port requires TLS: {there}\n"
+    https_url = f"https://{host}{path}" if HOST.fullmatch(host) and path.startswith("/") else ""
+    if https_url and request.method in (b"GET", b"HEAD") and request.getHeader(b"authorization") is None:
+        request.setHeader(b"location", https_url.encode("latin-1"))
+        return 307, f"This port requires TLS: {https_url}\n"
     return 403, (
         "This request was sent in plaintext, so it could have been read in transit. "
         "Use HTTPS on the same port.\nIf the request contained a password, change that password.\n"

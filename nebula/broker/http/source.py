@@ -85,7 +85,7 @@ class HttpCall(NamedTuple):
             return self.body
         if codings not in (["gzip"], ["x-gzip"]):
             raise RecordRequestRefused(415, "This Content-Encoding is not supported. Use gzip, or none.")
-        return _gunzipped(self.body)
+        return _gunzip(self.body)
 
     @property
     def foreign(self) -> bool:
@@ -98,7 +98,7 @@ class HttpCall(NamedTuple):
             return True
 
 
-def _gunzipped(data: bytes) -> bytes:
+def _gunzip(data: bytes) -> bytes:
     content = bytearray()
     for _ in range(MAX_GZIP_MEMBERS):
         member = zlib.decompressobj(wbits=31)

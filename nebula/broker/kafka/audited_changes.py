@@ -52,12 +52,12 @@ def changed_partitions(rows: Rows, _asked: Any, response: Any) -> Iterable[Chang
 
 def _rule(asked: Any) -> str:
     """An ACL in words: "User:alice ALLOW READ TOPIC:orders"."""
-    deed, thing = (
+    action, subject = (
         kind(number).name if number in kind._value2member_map_ else str(number)
         for kind, number in ((Operation, asked["operation"]), (Resource, asked["resource_type"]))
     )
     permission = "ALLOW" if asked["permission_type"] == ALLOW else "DENY"
-    return f"{asked['principal']} {permission} {deed} {thing}:{asked['resource_name']}"
+    return f"{asked['principal']} {permission} {action} {subject}:{asked['resource_name']}"
 
 
 def changed_quotas(_rows: Rows, _asked: Any, response: Any) -> Iterable[Change]:

@@ -37,7 +37,7 @@ class LimitedConnection(KafkaConnection, Protocol):
     def pending_bytes(self) -> int: ...
     def task(self) -> tuple[object, int] | None: ...
     def give_up(self, why: str = ...) -> None: ...
-    def finish(self, looks: bool) -> bool: ...
+    def finish(self, keep_serving: bool) -> bool: ...
 
 
 class ConnectionLimits:
@@ -79,9 +79,9 @@ class ConnectionLimits:
         if len(self._taken) >= self.maximum:
             if not self._silent:
                 return f"{self.maximum} clients are connected. Raise the limit of open files (ulimit -n) to allow more"
-            goes = max(self._silent, key=lambda each: self._each[self._taken[each]])  # the oldest wins a tie
-            self.leave(goes)
-            goes.abort()
+            evicted = max(self._silent, key=lambda each: self._each[self._taken[each]])  # the oldest wins a tie
+            self.leave(evicted)
+            evicted.abort()
         self._taken[client] = address
         self._silent[client] = None
         self._each[address] += 1
@@ -230,12 +230,12 @@ PAUSE_S = 0.01
 
 async def close_connections(connections: ConnectionLimits, clock: Clock) -> None:
     """Fires when all connections are closed, or time is up."""
-    began, owes = clock.seconds(), True
-    while len(connections) and clock.seconds() < began + (DONE_S if owes else TAKEN_S):
-        looks = clock.seconds() < began + KEEP_SERVING_S
-        owes = False
+    began, has_pending = clock.seconds(), True
+    while len(connections) and clock.seconds() < began + (DONE_S if has_pending else TAKEN_S):
+        keep_serving = clock.seconds() < began + KEEP_SERVING_S
+        has_pending = False
         for connection in connections:
             if is_turn_full(clock):
                 await pause(clock)
-            owes |= connection.open and connection.finish(looks)
+            has_pending |= connection.open and connection.finish(keep_serving)
         await pause(clock, PAUSE_S)

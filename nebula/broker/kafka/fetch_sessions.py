@@ -64,11 +64,11 @@ class FetchedPartition:
         if self.replica is not replica:
             self.unwatch()
             self.replica = replica
-            replica.watch(self._changed)
+            replica.watch(self._on_change)
 
     def unwatch(self) -> None:
         if self.replica is not None:
-            self.replica.unwatch(self._changed)
+            self.replica.unwatch(self._on_change)
             self.replica = None
 
     def set_quiet(self, row: bodies.FetchResponsePartitions) -> None:
@@ -80,7 +80,7 @@ class FetchedPartition:
         if self.topic.partitions.get(self.key) is self:
             self.topic.changed[self.key] = self
 
-    def _changed(self) -> None:
+    def _on_change(self) -> None:
         self.unwatch()
         self.end_quiet()
         for wake in list(self.topic.waiting):
@@ -295,7 +295,7 @@ class Sessions:
                 errors.FETCH_SESSION_TOPIC_ID_ERROR,
                 f"fetch session {session_id} cannot switch between topic names and topic ids",
             )
-        return self._go_on(session, body), True
+        return self._continue_session(session, body), True
 
     def _begin(self, body: bodies.FetchRequest, version: int, owner: str) -> Session | None:
         now = self._clock()
@@ -326,7 +326,7 @@ class Sessions:
         self.evicted += 1
         return len(self._sessions) < self._slots and self.size + wanted <= self._partitions
 
-    def _go_on(self, session: Session, body: bodies.FetchRequest) -> Session | None:
+    def _continue_session(self, session: Session, body: bodies.FetchRequest) -> Session | None:
         before = session.size
         session.update(body["topics"], body.get("forgotten_topics_data") or ())
         self.size += session.size - before

@@ -57,7 +57,7 @@ class LongPoll(Generic[A]):
         """Whether an attempt is in progress."""
         self._due = False
         """Whether a partition has changed since the latest attempt began."""
-        self._done: Deferred[A] = Deferred(self._cancelled)
+        self._done: Deferred[A] = Deferred(self._on_cancel)
 
     def wait(
         self, watched: Sequence[WatchedPartition], max_wait_ms: int, first: Deferred[tuple[A, bool]] | None = None
@@ -126,7 +126,7 @@ class LongPoll(Generic[A]):
         if not self._done.called:
             self._done.callback(response)
 
-    def _cancelled(self, _done: Any) -> None:
+    def _on_cancel(self, _done: Any) -> None:
         self._release()
 
     def _left(self) -> None:

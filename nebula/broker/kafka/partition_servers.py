@@ -188,19 +188,19 @@ class FollowerReads:
         self._replicas = replicas
         self._calls = calls
         self._seconds = seconds
-        self._said: dict[GroupID, tuple[Term, float]] = {}
+        self._announced: dict[GroupID, tuple[Term, float]] = {}
         """The term and time of this node's last notice to each leader."""
-        self._heard: dict[GroupID, float] = {}
+        self._notified_at: dict[GroupID, float] = {}
         """The time of the last notice from a follower of each group."""
         report_follower_reads.serve(calls, self._followed)
 
     def read(self, replica: Replica) -> None:
         """Record a read from the follower `replica`, and notify its leader if a notice is due."""
         now, group = self._seconds(), replica.group
-        term, since = self._said.get(group, (-1, 0.0))
+        term, since = self._announced.get(group, (-1, 0.0))
         if replica.leader is None or (term == replica.term and now - since < AGAIN_S):
             return
-        self._said[group] = replica.term, now
+        self._announced[group] = replica.term, now
         self._calls.ask(replica.leader.node, report_follower_reads, [group]).addErrback(
             lambda failure: failure.trap(NebulaError) and None
         )
@@ -209,16 +209,16 @@ class FollowerReads:
         for group in groups:
             replica = self._replicas.groups.get(group)
             if replica is not None and replica.leads and replica.tp is not None:
-                self._heard[group] = self._seconds()
+                self._notified_at[group] = self._seconds()
                 replica.announce_commits(True)
 
     def tick(self) -> None:
         """Expire old notices. Called about once a second."""
         now = self._seconds()
-        for group in [group for group, since in self._heard.items() if now - since >= LASTS_S]:
-            del self._heard[group]
+        for group in [group for group, since in self._notified_at.items() if now - since >= LASTS_S]:
+            del self._notified_at[group]
             replica = self._replicas.groups.get(group)
             if replica is not None:
                 replica.announce_commits(False)
-        for group in [group for group, (_term, since) in self._said.items() if now - since >= LASTS_S]:
-            del self._said[group]
+        for group in [group for group, (_term, since) in self._announced.items() if now - since >= LASTS_S]:
+            del self._announced[group]

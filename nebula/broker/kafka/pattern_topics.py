@@ -45,8 +45,8 @@ def compile_pattern(pattern: str) -> NameSearch:
     try:
         matches = re2.compile(pattern.encode(), options).fullmatch
     except re2.error as bad:
-        said = bad.args[0].decode("utf-8", "replace") if bad.args else ""
-        text = f"SubscribedTopicRegex `{pattern[:200]}` is not a valid regular expression: {said}."
+        reason = bad.args[0].decode("utf-8", "replace") if bad.args else ""
+        text = f"SubscribedTopicRegex `{pattern[:200]}` is not a valid regular expression: {reason}."
         raise GroupError(errors.INVALID_REGULAR_EXPRESSION, text) from None
     return lambda names: [name for name in names if matches(name.encode())]
 
@@ -69,23 +69,23 @@ class PatternTopics:
 
     def __init__(self, cluster: ClusterView, groups: Coordinators, authorizer: Authorizer, turns: Turns) -> None:
         self._cluster, self._groups, self._authorizer, self._turns = cluster, groups, authorizer, turns
-        self._looked: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
+        self._resolutions: WeakKeyDictionary[ConsumerGroup, dict[str, tuple[object, float]]] = WeakKeyDictionary()
         """The topic and ACL versions of the last resolution, and when it began, by group and pattern."""
 
     def refresh(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         """Update the topics that match a group's pattern, if they may have changed.
         Only topics that `caller` may describe count."""
-        now, looked = self._groups.now(), self._looked.setdefault(group, {})
+        now, resolutions = self._groups.now(), self._resolutions.setdefault(group, {})
         state = self._cluster.state
         version = state.topics.version, state.access.acls.version
-        seen, since = looked.get(pattern, (None, -AGAIN_S))
+        seen, since = resolutions.get(pattern, (None, -AGAIN_S))
         if pattern in group.patterns and (seen == version or now - since < AGAIN_S):
             return
         if pattern not in group.patterns and seen == version and now - since < AGAIN_S:
             return  # resolution is in progress
-        for old in [old for old in looked if old not in group.patterns]:
-            del looked[old]
-        looked[pattern] = version, now
+        for old in [old for old in resolutions if old not in group.patterns]:
+            del resolutions[old]
+        resolutions[pattern] = version, now
         Deferred.fromCoroutine(self._find(group, pattern, caller)).addErrback(
             lambda failure: self.log.failure("resolving a topic pattern failed", failure)
         )

@@ -91,7 +91,7 @@ class InProcessPublisher:
                     error = refused
                     # The refusal of a release up to 0.4.0 arrives as text, so check whether the batch is at fault.
                     with suppress(Overloaded, TopicNotWritable):
-                        self._admitted(Admission.of(known.configs), TopicPartition(topic, index), bytearray(batch))
+                        self._admit_batch(Admission.of(known.configs), TopicPartition(topic, index), bytearray(batch))
             elif self._cluster.state.nodes:
                 error = await self._topics.first_use(topic) or error
             await pause(self._reactor, PAUSE)
@@ -108,25 +108,25 @@ class InProcessPublisher:
     async def _send(self, known: Topic, topic: str, index: int, batch: bytearray) -> dict[str, int]:
         group = known.partitions[index].group
         if self._cluster.leader(group)[0] == self._cluster.me.node:
-            return await self._here(topic, index, bytearray(batch))
+            return await self._publish_locally(topic, index, bytearray(batch))
         return await self._cluster.ask_leader(group, publish_batch, topic, index, base64.b64encode(batch).decode())
 
     def publish_here(self, topic: str, index: int, batch: str) -> Deferred[dict[str, int]]:
         """A peer's publish for a partition that this node leads.
         It is checked as a client's is: the peer may have a fault."""
-        return Deferred.fromCoroutine(self._here(topic, index, bytearray(base64.b64decode(batch))))
+        return Deferred.fromCoroutine(self._publish_locally(topic, index, bytearray(base64.b64decode(batch))))
 
-    async def _here(self, topic: str, index: int, batch: bytearray) -> dict[str, int]:
+    async def _publish_locally(self, topic: str, index: int, batch: bytearray) -> dict[str, int]:
         _refuse_internal(topic)
         known = self._cluster.topic(topic)
         replica = self._replicas.by_name.get(TopicPartition(topic, index))
         if known is None or replica is None:
             raise NotLeading(f"{topic}-{index} is not on this node")
         admission = replica.admission_for(known)
-        records, header = self._admitted(admission, TopicPartition(topic, index), batch)
+        records, header = self._admit_batch(admission, TopicPartition(topic, index), batch)
         return {"partition": index, "offset": await replica.append(records, header)}
 
-    def _admitted(self, admission: Admission, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
+    def _admit_batch(self, admission: Admission, tp: TopicPartition, batch: bytearray) -> tuple[memoryview, Header]:
         """The batch as it is to be stored. :raises InvalidBatch: the topic refuses it."""
         records = memoryview(batch)
         records, header = admission.take(
@@ -137,12 +137,12 @@ class InProcessPublisher:
         return records, header
 
 
-def _as_bytes(thing: str | bytes | None, what: str) -> bytes | None:
-    if isinstance(thing, str):
-        return thing.encode()
-    if thing is None or isinstance(thing, bytes):
-        return thing
-    raise TypeError(f"a {what} must be str, bytes or None, not {type(thing).__name__}")
+def _as_bytes(value: str | bytes | None, what: str) -> bytes | None:
+    if isinstance(value, str):
+        return value.encode()
+    if value is None or isinstance(value, bytes):
+        return value
+    raise TypeError(f"a {what} must be str, bytes or None, not {type(value).__name__}")
 
 
 def _refuse_internal(topic: str) -> None:

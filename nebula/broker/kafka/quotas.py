@@ -105,19 +105,19 @@ class ClientQuotas:
             return call(request, caller)
         began = perf_counter()
         if request.api_key == PRODUCE:
-            self._count(PRODUCED, _produced(request.body), caller)
+            self._count(PRODUCED, _produced_bytes(request.body), caller)
         outcome = call(request, caller)
         self._count(TIME, 100.0 * (perf_counter() - began), caller)
         if isinstance(outcome, Deferred):
-            return outcome.addCallback(lambda body: self._answered(request, caller, body))
-        return self._answered(request, caller, outcome)
+            return outcome.addCallback(lambda body: self._on_response(request, caller, body))
+        return self._on_response(request, caller, outcome)
 
-    def _answered(self, request: wire.Request, caller: Caller, body: Any) -> Any:
+    def _on_response(self, request: wire.Request, caller: Caller, body: Any) -> Any:
         keys = [TIME]
         if request.api_key == PRODUCE:
             keys.append(PRODUCED)
         elif request.api_key in FETCHES and body is not None:
-            self._count(FETCHED, _fetched(body), caller)
+            self._count(FETCHED, _fetched_bytes(body), caller)
             keys.append(FETCHED)
         elif request.api_key in CHANGES:
             keys.append(MUTATIONS)
@@ -205,11 +205,11 @@ class ClientQuotas:
         self._count(MUTATIONS, partitions, caller)
 
 
-def _produced(body: Any) -> int:
+def _produced_bytes(body: Any) -> int:
     return sum(len(part["records"] or b"") for topic in body["topic_data"] for part in topic["partition_data"])
 
 
-def _fetched(body: Any) -> int:
+def _fetched_bytes(body: Any) -> int:
     return sum(
         len(part["records"]) if isinstance(part["records"], bytes | memoryview) else sum(map(len, part["records"]))
         for topic in body["responses"]

@@ -25,11 +25,11 @@ A queue's worker also needs [ACLs for `dlq.GROUP`](permissions.md#details).
 """  # noqa: E501
 
 
-def describe_acl(right: RequiredAcl) -> str:
+def describe_acl(acl: RequiredAcl) -> str:
     """Describe a required ACL in words."""
-    thing = right.resource.name.lower().replace("_", " ")
-    either = " or the cluster" if isinstance(right, EachRow | ShownRows) and right.or_cluster else ""
-    return f"{right.operation.name} on the {thing}{either}"
+    resource_name = acl.resource.name.lower().replace("_", " ")
+    either = " or the cluster" if isinstance(acl, EachRow | ShownRows) and acl.or_cluster else ""
+    return f"{acl.operation.name} on the {resource_name}{either}"
 
 
 def acls_page() -> str:

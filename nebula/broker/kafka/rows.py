@@ -49,8 +49,8 @@ def echoing_row(*fields: str, **more: Any) -> Refuse:
     """
 
     def refuse(row: Any, code: int, text: str | None) -> Any:
-        said = {fields[0]: row} if isinstance(row, str) else {name: row.get(name) for name in fields}
-        return {**more, **said, "error_code": code, "error_message": text}
+        identifying_fields = {fields[0]: row} if isinstance(row, str) else {name: row.get(name) for name in fields}
+        return {**more, **identifying_fields, "error_code": code, "error_message": text}
 
     return refuse
 

@@ -53,7 +53,7 @@ class SchemaTopic:
         self._current_at = -math.inf
         """The store contains every write that was acknowledged before this time."""
         self._waiting: list[Deferred[bool]] = []
-        self._sure = self._following = False
+        self._must_confirm = self._following = False
         self._missed: dict[int | str, float] = {}
         """Schemas that producers have named and the store lacked, and when."""
         read_schema_topic.serve(calls, self._read_here)
@@ -87,7 +87,7 @@ class SchemaTopic:
         """
         done: Deferred[bool] = Deferred()
         self._waiting.append(done)
-        self._sure |= sure
+        self._must_confirm |= sure
         if not self._following:
             Deferred.fromCoroutine(self._follow())
         return done
@@ -128,8 +128,8 @@ class SchemaTopic:
     async def _follow(self) -> None:
         self._following = True
         while self._waiting:
-            waiting, sure, began, reached = self._waiting, self._sure, self._clock.seconds(), False
-            self._waiting, self._sure = [], False
+            waiting, sure, began, reached = self._waiting, self._must_confirm, self._clock.seconds(), False
+            self._waiting, self._must_confirm = [], False
             while not reached:
                 try:
                     await self._read_all(sure)

@@ -215,7 +215,7 @@ class ClientProtocol(FramedProtocol):
     def gate(self, login: ConnectionAuthentication | None) -> None:
         if self.take_back is not None:
             self.detach()
-            self._go_on()  # a fetch that was waiting on the fast path has arrived before the gate
+            self._resume_requests()  # a fetch that was waiting on the fast path has arrived before the gate
         self._gate = login
 
     @property
@@ -298,7 +298,7 @@ class ClientProtocol(FramedProtocol):
 
     def _time_slice_granted(self) -> None:
         self._held -= 1
-        self._go_on_safely()
+        self._resume_safely()
 
     def frame_received(self, frame: memoryview) -> None:
         if self._is_discarding:
@@ -340,7 +340,7 @@ class ClientProtocol(FramedProtocol):
         try:
             request = wire.decode_request(frame)
         except wire.UnsupportedVersion as unsupported:
-            self._unsupported(unsupported)
+            self._refuse_unsupported(unsupported)
             return
         except DecodeError as error:
             self.frame_error(error)
@@ -397,11 +397,11 @@ class ClientProtocol(FramedProtocol):
             self._server.sockets.grant_credit(self)
             self.resume()
             return
-        self._go_on_safely()
+        self._resume_safely()
 
-    def _go_on_safely(self) -> None:
+    def _resume_safely(self) -> None:
         try:
-            self._go_on()
+            self._resume_requests()
         except Exception:  # other clients wait in the same queue
             self.log.failure("processing a request from {peer} failed", peer=self._peer())
             self._abort()
@@ -444,7 +444,7 @@ class ClientProtocol(FramedProtocol):
             self._hold()
         return slot
 
-    def _unsupported(self, unsupported: wire.UnsupportedVersion) -> None:
+    def _refuse_unsupported(self, unsupported: wire.UnsupportedVersion) -> None:
         """Respond to ApiVersions with version 0 and error 35 (KIP-511).
         For any other API, close the connection, as Kafka does."""
         if unsupported.api_key != API_VERSIONS:
@@ -515,12 +515,12 @@ class ClientProtocol(FramedProtocol):
 
     @property
     def certificate(self) -> Callable[[], x509.Certificate | None] | None:
-        look = getattr(self.transport, "getPeerCertificate", None)
-        if look is None:
+        get_certificate = getattr(self.transport, "getPeerCertificate", None)
+        if get_certificate is None:
             return None
 
         def shown() -> x509.Certificate | None:
-            found = look()
+            found = get_certificate()
             return found.to_cryptography() if found is not None else None
 
         return shown
@@ -558,20 +558,20 @@ class ClientProtocol(FramedProtocol):
     def end_soon(self) -> None:
         self._server.reactor.callLater(END_SOON_S, lambda: self.end() if self.open and self.is_quiet else None)
 
-    def finish(self, looks: bool) -> bool:
+    def finish(self, keep_serving: bool) -> bool:
         """At shutdown, close the connection once the client has all its responses. Return whether any are pending.
 
-        If `looks` is false, unprocessed requests get no response, so their clients know that nothing was done.
+        If `keep_serving` is false, unprocessed requests get no response, so their clients know that nothing was done.
         """
         self.detach()
         asks = bool(self._later or self._frames.begun or queued(self.transport, FIONREAD))
-        if not looks and not self._leaving:
+        if not keep_serving and not self._leaving:
             self._leaving = True
             self._hold()
-        owes = any(response.api not in WAITS for response in self.row)
-        if not (owes or (asks and looks) or self.pending_bytes or queued(self.transport)):
+        has_pending = any(response.api not in WAITS for response in self.row)
+        if not (has_pending or (asks and keep_serving) or self.pending_bytes or queued(self.transport)):
             self.end()
-        return owes
+        return has_pending
 
     # ── responses ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -594,7 +594,7 @@ class ClientProtocol(FramedProtocol):
         if burst and self.open:
             self.send(burst)
         if self.paused:
-            self._go_on()
+            self._resume_requests()
 
     def _hold(self) -> None:
         if not self.paused:
@@ -619,9 +619,9 @@ class ClientProtocol(FramedProtocol):
 
     def send_resumed(self) -> None:
         self._blocked = False
-        self._go_on()
+        self._resume_requests()
 
-    def _go_on(self) -> None:
+    def _resume_requests(self) -> None:
         """Resume if no reason to pause remains, starting with the requests that were already read."""
         if not self.paused or self._blocked or self._held or self._waits or self._leaving or self.account.wanted:
             return

@@ -98,12 +98,12 @@ class ClusterAssessment:
         found: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.reporting):
             gauges = self._snapshot.nodes[name].gauges
-            troubles = (
+            node_problems = (
                 gauges["troubles"]
                 if "troubles" in gauges
                 else disk_usage_problems(name, gauges["disk_free"], gauges["disk_size"])
             )
-            for each in (*troubles, *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
+            for each in (*node_problems, *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
                 if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
                 text = (

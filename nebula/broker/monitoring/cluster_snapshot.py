@@ -90,7 +90,7 @@ class ClusterSnapshot:
         reporting = frozenset(
             name for name, node in self.nodes.items() if node.is_current(now) and self._is_reachable(name)
         )
-        to_assess = self._changed()
+        to_assess = self._changed_groups()
         known = self._assessed_with, self._reached_by_others, self._failures
         self.reporting = self._assessed_with = reporting
         self._reached_by_others = frozenset(name for name in self.nodes.keys() - reporting if self.reached(name))
@@ -125,7 +125,7 @@ class ClusterSnapshot:
             without_clients=frozenset(name for name in limits if not limits[name].accepts_writes),
         )
 
-    def _changed(self) -> set[GroupID]:
+    def _changed_groups(self) -> set[GroupID]:
         """The Raft groups with changed rows, or whose topics were created, changed or deleted."""
         found: set[GroupID] = set()
         for node in self.nodes.values():

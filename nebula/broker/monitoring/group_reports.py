@@ -90,17 +90,17 @@ class GroupReports:
         for name, lag in latest.items():
             self._history.setdefault(name, deque(maxlen=MAX_HISTORY_POINTS)).append((now, lag.records))
 
-    def _measured(self, group: AnyGroup) -> list[PartitionLag]:
+    def _measured_lags(self, group: AnyGroup) -> list[PartitionLag]:
         lag = self._by_group.get(group.name)
         return [] if lag is None else lag.partitions
 
     def _partition_lags(self, group: AnyGroup) -> list[PartitionLag]:
         """The group's lag by partition in the latest round, allowing for offsets committed since then."""
-        return _updated_lags(group, self._measured(group))
+        return _updated_lags(group, self._measured_lags(group))
 
     async def _paced_lags(self, group: AnyGroup, pace: Pace) -> list[PartitionLag]:
         """Like `_partition_lags`. A large consumer group takes several turns, and the caller continues in a new one."""
-        measured = self._measured(group)
+        measured = self._measured_lags(group)
         if len(measured) <= LAGS_PER_STEP or isinstance(group, ShareGroup):
             return _updated_lags(group, measured)
         found = []

@@ -94,7 +94,7 @@ def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[
     return (health_problem(ProblemKind.PEER, *each) for each in rejections)
 
 
-def _limited(problems: Iterable[HealthProblem], node: NodeName) -> list[HealthProblem]:
+def _limit_problems(problems: Iterable[HealthProblem], node: NodeName) -> list[HealthProblem]:
     """The first problems of a check, or else its worst ones and, for each kind, one that counts the others."""
     found = list(islice(problems, MAX_EXAMINED_PROBLEMS))
     if len(found) <= MAX_PROBLEMS_PER_KIND:
@@ -200,13 +200,13 @@ class HealthChecks:
             self._dead_letters,
             self._lost_jobs,
             self._disk,
-            self._damaged,
+            self._corrupt_replicas,
             self._inactive_groups,
             self._lag.problems,
             self._event_loop_stalls,
             *self._others(),
         )
-        return [problem for kind in kinds for problem in _limited(kind(), self._me)]
+        return [problem for kind in kinds for problem in _limit_problems(kind(), self._me)]
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: one series per problem, and the values that the checks use."""
@@ -246,11 +246,11 @@ class HealthChecks:
                     yield health_problem(ProblemKind.CERTIFICATE, self._me, text, advice, bad=end < now)
 
     def _clocks(self) -> Iterator[HealthProblem]:
-        (here, own), *others = self._clock.ahead_s().items()
+        (own_name, own), *others = self._clock.ahead_s().items()
         undecided = self._clock.doubt_ms() > 0
-        for name, ahead in [(here, own), *(each for each in others if self._links.up(each[0]))]:
+        for name, ahead in [(own_name, own), *(each for each in others if self._links.up(each[0]))]:
             if abs(ahead) > MAX_SKEW_S and undecided:
-                both = " and ".join(sorted((here, name)))
+                both = " and ".join(sorted((own_name, name)))
                 text = (
                     f"The clocks of {both} differ by {format_duration(abs(ahead))}, and there is no majority to tell "
                     "which is correct."
@@ -332,7 +332,7 @@ class HealthChecks:
             self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S
         )
 
-    def _damaged(self) -> Iterator[HealthProblem]:
+    def _corrupt_replicas(self) -> Iterator[HealthProblem]:
         for name, state, cause in self._replicas.damaged():
             condition, advice = DAMAGE[state]
             text = f"The replica of {name} on {self._me} {condition}: {cause}."

@@ -75,14 +75,14 @@ class Observer(ReplicaListener):
 
     def rebalanced(self, rebalance: Rebalance) -> None:
         """A consumer group's rebalance begins, or is over."""
-        over, generation = rebalance.over is not None, rebalance.generation
+        is_finished, generation = rebalance.over is not None, rebalance.generation
         self.events.emit(
             "group",
-            "rebalanced" if over else "rebalance",
+            "rebalanced" if is_finished else "rebalance",
             group=rebalance.group,
             from_=format_count(rebalance.members, "member"),
-            to=format_count(rebalance.ended_with, "member") if over else None,
-            term=generation + over,
+            to=format_count(rebalance.ended_with, "member") if is_finished else None,
+            term=generation + is_finished,
             cause=rebalance.text,
         )
 

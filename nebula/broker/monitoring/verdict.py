@@ -63,8 +63,8 @@ def lost_partition(
     new_disks = sorted({*blank, *learners, *unregistered}.intersection(voters))
     left = len(voters) - len(new_disks)
     # See `LoneReplicas`.
-    goes_on_alone = len(voters) == 2 and left == 1 and expected.settled and expected.topic is not None
-    if not new_disks or left > len(voters) // 2 or goes_on_alone:
+    continues_alone = len(voters) == 2 and left == 1 and expected.settled and expected.topic is not None
+    if not new_disks or left > len(voters) // 2 or continues_alone:
         return None
     return {
         "name": expected.name,
@@ -110,7 +110,7 @@ def verdict(
             f"{text} {missing_text}." if missing_text else text,
             missing_advice or _election_advice(offline, problems),
         )
-    blocked = _blocked([*at_min_isr, *without_redundancy], {*full, *(node.name for node in missing)})
+    blocked = _blocked_partitions([*at_min_isr, *without_redundancy], {*full, *(node.name for node in missing)})
     if full:
         rest = "other nodes have taken over the partitions that they replicate"
         if len(full) >= len(nodes) - len(missing):
@@ -197,7 +197,7 @@ def _election_advice(offline: Sequence[PartitionHealth], problems: Sequence[Heal
     )
 
 
-def _blocked(led: Sequence[PartitionHealth], absent: Collection[NodeName]) -> list[PartitionHealth]:
+def _blocked_partitions(led: Sequence[PartitionHealth], absent: Collection[NodeName]) -> list[PartitionHealth]:
     """The partitions that have a leader, but too few replicas for a write.
     `absent` are the nodes that are missing or full.
 
@@ -233,10 +233,10 @@ def _failure_impact(without_redundancy: Sequence[PartitionHealth]) -> str:
     if len(replicas) > MAX_NAMED:
         names.append(f"{len(replicas) - MAX_NAMED:,} more topics")
     topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
-    has, most = "has" if len(replicas) == 1 else "have", max(replicas.values())
+    has, largest = "has" if len(replicas) == 1 else "have", max(replicas.values())
     if any(each.is_strict for each in without_redundancy):
         return f"may stop {topics}, whose writes need all replicas (see min.insync.replicas)"
-    return f"may stop {topics}, which {has} {'a single replica' if most == 1 else 'fewer than three replicas'}"
+    return f"may stop {topics}, which {has} {'a single replica' if largest == 1 else 'fewer than three replicas'}"
 
 
 def _full_disk_advice(problems: Sequence[HealthProblem]) -> str:

@@ -165,9 +165,9 @@ class ObjectCache:
         self.size += entry.size
         path, name = entry.path, entry.listed.name
         download = self._store.request("get", lambda bucket: TierObject(name, bucket.get(path)))
-        download.addBoth(self._downloaded, entry)
+        download.addBoth(self._on_downloaded, entry)
 
-    def _downloaded(self, outcome: TierObject | Failure, entry: CachedObject) -> None:
+    def _on_downloaded(self, outcome: TierObject | Failure, entry: CachedObject) -> None:
         if isinstance(outcome, Failure):
             self._remove(entry)
         else:

@@ -59,7 +59,7 @@ class DeletedTopicCleaner:
         if self._context.view.state.tier_grace_ms and (end := partition.final_end()) is not None:
             self._ends.append(end)
 
-    def _unneeded(self) -> set[str]:
+    def _deletable_topics(self) -> set[str]:
         """The topics whose objects are all to be deleted."""
         state = self._context.view.state
         if not self._is_controller() or not self._context.may_change():
@@ -70,12 +70,12 @@ class DeletedTopicCleaner:
         """The deleted topics whose objects are still kept. Those that a compaction has outdated are not."""
         state, clock = self._context.view.state, self._context.clock
         since_ms = clock.wall_ms() - clock.doubt_ms() - state.tier_grace_ms
-        deleted = self._unneeded() - state.tier_purges - self._purged if state.tier_grace_ms else set()
+        deleted = self._deletable_topics() - state.tier_purges - self._purged if state.tier_grace_ms else set()
         return {each for each in deleted if each not in self._deleted_ms or self._deleted_ms[each] > since_ms}
 
     def _to_empty(self) -> list[str]:
         since = self._context.clock.seconds() - LATE_UPLOAD_S
-        due = self._unneeded() - self._in_grace() if self._context.may_delete() else ()
+        due = self._deletable_topics() - self._in_grace() if self._context.may_delete() else ()
         return sorted(topic_id for topic_id in due if self._emptied.get(topic_id, since) <= since)
 
     @property
@@ -126,7 +126,7 @@ class DeletedTopicCleaner:
             paths = await self._list(folder)
             # Under another controller, the topic may be tiered again.
             await self._replicas.groups[CONTROLLER].confirmed()
-            if topic_id not in self._unneeded():
+            if topic_id not in self._deletable_topics():
                 return
             for first in range(0, len(paths), MAX_DELETED):
                 await id_object.delete(paths[first : first + MAX_DELETED])
@@ -144,7 +144,7 @@ class DeletedTopicCleaner:
     async def kept(self) -> list[KeptRecords]:
         """The deleted topics whose objects are still in the bucket. :raises StoreError: the store fails."""
         state, store, rows = self._context.view.state, self._context.store, list[KeptRecords]()
-        for topic_id in sorted(self._unneeded() - state.topics.by_id.keys() - self._emptied.keys()):
+        for topic_id in sorted(self._deletable_topics() - state.topics.by_id.keys() - self._emptied.keys()):
             path = description_path(self._identity.cluster, topic_id, 0)
             known = await store.request("get", partial(read_description, path))
             until_ms = self._deleted_ms.get(topic_id, self._context.clock.wall_ms()) + state.tier_grace_ms

@@ -52,7 +52,7 @@ class TierHealth:
         self.unknown: set[str] = set()
         """The folders of topics that the cluster did not know at the last probe."""
 
-    def _differing(self) -> list[str]:
+    def _nodes_with_other_bucket(self) -> list[str]:
         return sorted(name for name, hello in self._links.hellos().items() if hello.get("tier", "") != self.url)
 
     def may_change(self) -> bool:
@@ -60,14 +60,14 @@ class TierHealth:
         If a connected node has another URL, the next leader might not find the objects."""
         if self._lease is not None and self._lease.is_renewed_elsewhere:
             return False
-        return self._id_object is not None and self._id_object.is_verified and not self._differing()
+        return self._id_object is not None and self._id_object.is_verified and not self._nodes_with_other_bucket()
 
     def may_delete(self) -> bool:
         """Whether this node may delete objects (tier rule 13)."""
         has_lease = self._lease is not None and self._lease.is_free
         return (has_lease or not self._view.finalized(TIER_LEASE)) and self.may_change()
 
-    def _lasting(self) -> dict[StoreOperation, StoreFailure]:
+    def _lasting_failures(self) -> dict[StoreOperation, StoreFailure]:
         failures = self._store.failures if self._store is not None else {}
         return {operation: each for operation, each in failures.items() if each.has_lasted}
 
@@ -75,14 +75,14 @@ class TierHealth:
     def outage(self) -> StoreFailure | None:
         """The failures of the store that have lasted, as one.
         Operations that fail for the same cause are named once."""
-        failures = sorted(self._lasting().values())
+        failures = sorted(self._lasting_failures().values())
         errors = {each.error.partition(": ")[2]: each.error for each in reversed(failures)}
         return failures[0]._replace(error="; ".join(reversed(errors.values()))) if failures else None
 
     @property
     def effect_without_uploads(self) -> str:
         """The effect of an outage that does not stop uploads; empty if it does."""
-        failing = self._lasting().keys()
+        failing = self._lasting_failures().keys()
         if failing & {"put", "list"} or not self.may_change():
             return ""
         if "get" in failing:
@@ -104,7 +104,7 @@ class TierHealth:
             text = f"Another running cluster with this one's ID uses {self.url}, so {me} uploads and deletes nothing."
             action = "One of them was started from a copy of the data directories. Stop it, or remove its --tier."
             yield TierProblem(me, text, action)
-        if differing := self._differing():
+        if differing := self._nodes_with_other_bucket():
             text = f"The bucket of {me}, {self.url}, is not that of {', '.join(differing)}, so nothing is uploaded."
             yield TierProblem(me, text, same)
         yield from self.keys_problems()
@@ -161,7 +161,7 @@ class TierHealth:
 
     def _of_partition(self, partition: TieredPartition) -> Iterator[TierProblem]:
         assert self._id_object is not None
-        name, lasting = partition.replica.name, self._lasting()
+        name, lasting = partition.replica.name, self._lasting_failures()
         if not self._id_object.is_wrong:  # another store says nothing about the objects
             yield from self._of_objects(partition)
         for operation, failure in partition.failures.items():

@@ -269,7 +269,9 @@ class TieredPartition(ColdReader):
     async def _list(self) -> None:
         """List, and then confirm the leadership. So no later leader can have uploaded anything that is listed."""
         replica = self.replica
-        objects = await self._tracked("list", self._context.store.request("list", partial(list_objects, self.prefix)))
+        objects = await self._track_request(
+            "list", self._context.store.request("list", partial(list_objects, self.prefix))
+        )
         await replica.confirmed()
         if not self._is_alive:
             return
@@ -300,8 +302,8 @@ class TieredPartition(ColdReader):
         """Look for a missing object with one request, and list all objects only if it is back."""
         gap, wanted, self._gap_wanted = self.gap, self._gap_wanted, None
         if gap is not None:
-            look = partial(has_offset, self.prefix, max(gap[0], wanted or 0))
-            if await self._tracked("list", self._context.store.request("list", look)):
+            check_offset = partial(has_offset, self.prefix, max(gap[0], wanted or 0))
+            if await self._track_request("list", self._context.store.request("list", check_offset)):
                 self._list_at = -math.inf
         self._schedule_gap_check()
 
@@ -353,7 +355,7 @@ class TieredPartition(ColdReader):
         self._listing.fire(None)
         self._retried.fire(None)
 
-    async def _tracked(self, operation: StoreOperation, request: Awaitable[T], ends_failure: bool = True) -> T:
+    async def _track_request(self, operation: StoreOperation, request: Awaitable[T], ends_failure: bool = True) -> T:
         """Await a request and note its outcome, because the successes of other partitions hide a failure
         from `TierStore`."""
         try:
@@ -412,7 +414,7 @@ class TieredPartition(ColdReader):
         ):
             return False
         request = self._context.id_object.put(self._description_path, description.encode)
-        await self._tracked("put", request, ends_failure=False)  # the store may still refuse objects with records
+        await self._track_request("put", request, ends_failure=False)  # the store may still refuse objects with records
         self._described, self._described_at = description, now
         return True
 
@@ -456,7 +458,7 @@ class TieredPartition(ColdReader):
         if (start := await self.replica.delete_records(end)) < end:
             raise InvariantBroken(f"objects up to offset {end} would be deleted, but the logs begin at {start}")
         paths = [f"{self.prefix}/{name}" for name in expired]
-        await self._tracked("delete", self._context.id_object.delete(paths))
+        await self._track_request("delete", self._context.id_object.delete(paths))
         objects.remove(expired)
         for name in self.corrupt.keys() & set(expired):
             del self.corrupt[name]
@@ -585,7 +587,9 @@ class TieredPartition(ColdReader):
         if writer.name.end > self.replica.producers.last_stable(self.replica.high_watermark):  # tier rule 1
             raise InvariantBroken(f"the object {writer.name} would reach beyond the last stable offset")
         self.is_blocked = False
-        size = await self._tracked("put", self._context.id_object.put(f"{self.prefix}/{writer.name}", writer.encode))
+        size = await self._track_request(
+            "put", self._context.id_object.put(f"{self.prefix}/{writer.name}", writer.encode)
+        )
         self.objects.add(ListedObject(writer.name, size, self._clock.wall_ms()))
         if writer.name.end >= limit:
             self._pending_since = self._due_since = None

@@ -76,7 +76,7 @@ class ClientTrust:
         :param kept: a file for the certificates by which clients that trust a former authority trust this one."""
         self._kept = kept
         self._authority: Authority | None = None
-        self._chain: list[x509.Certificate] = _stored(kept)
+        self._chain: list[x509.Certificate] = _stored_certificates(kept)
         self._client_ca = client_ca
         self._clients_signed_by: Any = None
         self._client_authorities: set[x509.Certificate] = set()
@@ -110,11 +110,11 @@ class ClientTrust:
         """Present certificates from the first secret's authority from now on.
         Clients that trust the previous authority keep working."""
         before, self._authority = self._authority, Authority(secrets[0], "clients")
-        mine = self._authority.certificate.public_key()
-        if before is not None and before.certificate.public_key() != mine:
+        own = self._authority.certificate.public_key()
+        if before is not None and before.certificate.public_key() != own:
             self._chain = [before.cross_sign(self._authority), *self._chain][:MAX_CHAIN_LENGTH]
             self._keep()
-        if self._chain and self._chain[0].public_key() != mine:
+        if self._chain and self._chain[0].public_key() != own:
             self._chain = []
         self._options: dict[str, tuple[datetime, CertificateOptions]] = {}
         """For each of the node's addresses, the renewal time and the TLS options to use until then."""
@@ -131,8 +131,8 @@ class ClientTrust:
         found = []
         with suppress(ValueError):
             found = x509.load_pem_x509_certificates(former.encode()) if former else []
-        mine = self._authority.certificate.public_key() if self._authority is not None else None
-        if found and not self._chain and found[0].public_key() == mine:
+        own = self._authority.certificate.public_key() if self._authority is not None else None
+        if found and not self._chain and found[0].public_key() == own:
             self._chain = found[:MAX_CHAIN_LENGTH]
             self._options.clear()
             self._keep()
@@ -147,20 +147,20 @@ class ClientTrust:
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
         """The node's side of one connection. Clients may connect to any address of a node that listens everywhere."""
         self.tick()
-        here = getattr(protocol.transport.getHost(), "host", "localhost")
-        if here not in self._options or is_due(self._options[here][0], self._now()):
-            self._options[here] = self._issue(here)
-        return self._options[here][1].serverConnectionForTLS(protocol)
+        local_address = getattr(protocol.transport.getHost(), "host", "localhost")
+        if local_address not in self._options or is_due(self._options[local_address][0], self._now()):
+            self._options[local_address] = self._issue(local_address)
+        return self._options[local_address][1].serverConnectionForTLS(protocol)
 
-    def _issue(self, here: str) -> tuple[datetime, CertificateOptions]:
-        names = [_general(name) for name in dict.fromkeys((*self._names, here))]
+    def _issue(self, local_address: str) -> tuple[datetime, CertificateOptions]:
+        names = [_general(name) for name in dict.fromkeys((*self._names, local_address))]
         now = self._now()
         assert self._authority is not None
         certificate, key = self._authority.issue(names, now)
-        mine = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
+        own = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
         options = CertificateOptions(
-            privateKey=mine.privateKey.original,
-            certificate=mine.original,
+            privateKey=own.privateKey.original,
+            certificate=own.original,
             trustRoot=self._clients_signed_by,
             extraCertChain=[X509.from_cryptography(each) for each in self._chain],
         )
@@ -175,7 +175,7 @@ def select_alpn_protocol(_connection: Connection, offered: Sequence[bytes]) -> A
     return HTTP if HTTP in offered else NO_OVERLAPPING_PROTOCOLS
 
 
-def _stored(path: str) -> list[x509.Certificate]:
+def _stored_certificates(path: str) -> list[x509.Certificate]:
     """The certificates that were kept; none if there are none."""
     try:
         with open(path, "rb") as file:

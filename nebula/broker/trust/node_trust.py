@@ -77,13 +77,13 @@ class NodeTrust:
         certificate, key = self._authorities[0].issue([x509.DNSName(host_name(self._node))], now)
         self.certificate = certificate
         self._renew_at = now + RENEWED_AFTER
-        self._mine = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
+        self._own_certificate = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
         self.roots = trustRootFromCertificates(
             [Certificate.loadPEM(each.certificate.public_bytes(Encoding.PEM)) for each in self._authorities]
         )
         self._listening = CertificateOptions(
-            privateKey=self._mine.privateKey.original,
-            certificate=self._mine.original,
+            privateKey=self._own_certificate.privateKey.original,
+            certificate=self._own_certificate.original,
             trustRoot=self.roots,
             raiseMinimumTo=TLSVersion.TLSv1_3,
         )
@@ -120,7 +120,10 @@ class NodeTrust:
         self._renew_if_due()
         if node not in self._dialling:
             self._dialling[node] = optionsForClientTLS(
-                host_name(node), self.roots, self._mine, extraCertificateOptions={"raiseMinimumTo": TLSVersion.TLSv1_3}
+                host_name(node),
+                self.roots,
+                self._own_certificate,
+                extraCertificateOptions={"raiseMinimumTo": TLSVersion.TLSv1_3},
             )
         return self._dialling[node]
 

@@ -30,7 +30,7 @@ class WatchedFiles:
     _seconds: Callable[[], float] = monotonic
 
     def __attrs_post_init__(self) -> None:
-        self._looked = self._seconds()
+        self._checked_at = self._seconds()
         self._stamps = self._stamps_now()
         self._error = ""
         """The reason why the current files are not used, until it is logged.
@@ -39,9 +39,9 @@ class WatchedFiles:
 
     def tick(self) -> None:
         """Read the files again if they have changed."""
-        if self._seconds() - self._looked < CHECK_INTERVAL_S:
+        if self._seconds() - self._checked_at < CHECK_INTERVAL_S:
             return
-        self._looked = self._seconds()
+        self._checked_at = self._seconds()
         stamps = self._stamps_now()
         if stamps == self._stamps:
             if self._error:

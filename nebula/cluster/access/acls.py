@@ -109,8 +109,8 @@ class Rule(NamedTuple):
     allow: bool
     """False: it denies."""
 
-    def is_for(self, who: Requester) -> bool:
-        return self.principal in (who.principal, ANYBODY) and self.host in (who.host, ANYWHERE)
+    def is_for(self, requester: Requester) -> bool:
+        return self.principal in (requester.principal, ANYBODY) and self.host in (requester.host, ANYWHERE)
 
     def is_about(self, operation: Operation) -> bool:
         if self.operation in (operation, Operation.ALL):
@@ -188,12 +188,12 @@ def describe_rule(rule: Rule) -> str:
     origin = "" if rule.host == ANYWHERE else f", from {rule.host}"
     what = _describe_action(rule.operation, rule.resource, name, rule.allow)
     if rule.principal != ANYBODY:
-        who = user_name(rule.principal)
+        requester = user_name(rule.principal)
     elif rule.allow:
-        who = "everybody"
+        requester = "everybody"
     else:
-        who, what = "nobody", what.removeprefix("not ").replace("do nothing", "do anything", 1)
-    return f"{who} may {what}{origin}"
+        requester, what = "nobody", what.removeprefix("not ").replace("do nothing", "do anything", 1)
+    return f"{requester} may {what}{origin}"
 
 
 def _describe_action(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
@@ -205,11 +205,13 @@ def _describe_action(operation: Operation, resource: Resource, name: str, allow:
     return text.replace(" every ", " any ", 1) if name == EVERY and not allow else text
 
 
-def explain_decision(who: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision) -> str:
+def explain_decision(
+    requester: str, operation: Operation, resource: Resource, name: str, decision: AccessDecision
+) -> str:
     """Describe an access decision as a sentence without the final period."""
     if decision.rule is None and not decision.allowed:  # they may still do a part of it
-        return f"{who} may not {_describe_action(operation, resource, name, True)}"
-    return f"{who} may {_describe_action(operation, resource, name, decision.allowed)}"
+        return f"{requester} may not {_describe_action(operation, resource, name, True)}"
+    return f"{requester} may {_describe_action(operation, resource, name, decision.allowed)}"
 
 
 RuleKey = tuple[Resource, Pattern, str]
@@ -249,7 +251,7 @@ class Acls:
         self.rules: set[Rule] = set()
         self._by_pattern: dict[RuleKey, dict[str, set[Rule]]] = {}
         """The rules by resource pattern, and then by principal."""
-        self._deeds: dict[str, dict[tuple[Resource, Operation, bool], set[Rule]]] = {}
+        self._by_operation: dict[str, dict[tuple[Resource, Operation, bool], set[Rule]]] = {}
         """The rules by principal, and then by the operation that they allow or deny."""
         self._lengths: dict[Resource, Counter[int]] = {}
         """How many rules there are with a prefix of each length."""
@@ -280,7 +282,7 @@ class Acls:
             (rule.resource, rule.operation, rule.allow),
         )
         self._by_pattern.setdefault(key, {}).setdefault(rule.principal, set()).add(rule)
-        self._deeds.setdefault(rule.principal, {}).setdefault(describe_operation, set()).add(rule)
+        self._by_operation.setdefault(rule.principal, {}).setdefault(describe_operation, set()).add(rule)
         if rule.pattern is Pattern.PREFIXED:
             self._lengths.setdefault(rule.resource, Counter())[len(rule.name)] += 1
 
@@ -293,7 +295,7 @@ class Acls:
                 (rule.resource, rule.operation, rule.allow),
             )
             _take_out(self._by_pattern, key, rule.principal, rule)
-            _take_out(self._deeds, rule.principal, describe_operation, rule)
+            _take_out(self._by_operation, rule.principal, describe_operation, rule)
             if rule.pattern is Pattern.PREFIXED:
                 lengths = self._lengths[rule.resource]
                 lengths[len(rule.name)] -= 1
@@ -312,12 +314,12 @@ class Acls:
     def _candidates(self, wanted: Filter) -> Iterable[Rule]:
         """A superset of the rules that match the filter."""
         if wanted.name is None and wanted.principal is not None:
-            return chain.from_iterable(self._deeds.get(wanted.principal, {}).values())
+            return chain.from_iterable(self._by_operation.get(wanted.principal, {}).values())
         if wanted.name is None:
             return self.rules
         kinds = [kind for kind in Resource if wanted.resource in (kind, Resource.ANY)]
         if wanted.pattern is Pattern.MATCH:
-            found = chain.from_iterable(self._fitting(kind, wanted.name) for kind in kinds)
+            found = chain.from_iterable(self._matching_rules(kind, wanted.name) for kind in kinds)
         else:
             patterns = Pattern.LITERAL, Pattern.PREFIXED
             found = chain(self._by_pattern.get((kind, each, wanted.name), {}) for kind in kinds for each in patterns)
@@ -325,12 +327,18 @@ class Acls:
             return chain.from_iterable(rules.get(wanted.principal, ()) for rules in found)
         return chain.from_iterable(chain.from_iterable(rules.values() for rules in found))
 
-    def verdict(self, who: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+    def verdict(self, requester: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
         """Evaluate the rules. The caller handles super users."""
-        mine = (rules.get(each, ()) for rules in self._fitting(resource, name) for each in (who.principal, ANYBODY))
-        return _decide(rule for rule in chain.from_iterable(mine) if rule.is_for(who) and rule.is_about(operation))
+        own_rules = (
+            rules.get(each, ())
+            for rules in self._matching_rules(resource, name)
+            for each in (requester.principal, ANYBODY)
+        )
+        return _decide(
+            rule for rule in chain.from_iterable(own_rules) if rule.is_for(requester) and rule.is_about(operation)
+        )
 
-    def _fitting(self, resource: Resource, name: str) -> Iterator[dict[str, set[Rule]]]:
+    def _matching_rules(self, resource: Resource, name: str) -> Iterator[dict[str, set[Rule]]]:
         """The rules whose name fits, by principal."""
         keys: list[RuleKey] = [(resource, Pattern.LITERAL, name)]
         if name != EVERY:
@@ -342,18 +350,18 @@ class Acls:
         ]
         return (self._by_pattern[key] for key in keys if key in self._by_pattern)
 
-    def somewhere(self, who: Requester, operation: Operation, resource: Resource) -> bool:
+    def somewhere(self, requester: Requester, operation: Operation, resource: Resource) -> bool:
         """Whether the requester may perform the operation on any resource of this type, existing or not."""
-        denied = _Covered(self._about(who, operation, resource, allow=False))
-        return any(not denied.has(rule) for rule in self._about(who, operation, resource, allow=True))
+        denied = _Covered(self._about(requester, operation, resource, allow=False))
+        return any(not denied.has(rule) for rule in self._about(requester, operation, resource, allow=True))
 
-    def _about(self, who: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
+    def _about(self, requester: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
         """The rules that allow, or deny, the operation to the requester on any resource of this type."""
-        deeds = (operation, Operation.ALL, *(IMPLIED_BY.get(operation, ()) if allow else ()))
-        for principal in (who.principal, ANYBODY):
-            mine = self._deeds.get(principal, {})
-            for each in deeds:
-                yield from (rule for rule in mine.get((resource, each, allow), ()) if rule.is_for(who))
+        operations = (operation, Operation.ALL, *(IMPLIED_BY.get(operation, ()) if allow else ()))
+        for principal in (requester.principal, ANYBODY):
+            own_rules = self._by_operation.get(principal, {})
+            for each in operations:
+                yield from (rule for rule in own_rules.get((resource, each, allow), ()) if rule.is_for(requester))
 
     # ── snapshots ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -377,16 +385,16 @@ def _take_out(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rul
         del index[first]
 
 
-def _decide(fitting: Iterable[Rule]) -> AccessDecision:
+def _decide(matching: Iterable[Rule]) -> AccessDecision:
     """Any rule that denies beats all that allow. Of several the same one is named every time."""
-    rules = sorted(fitting, key=lambda rule: (rule.allow, rule))
+    rules = sorted(matching, key=lambda rule: (rule.allow, rule))
     return AccessDecision(rules[0].allow, rules[0]) if rules else AccessDecision(False)
 
 
 def decide_access(
-    acls: Acls, super_users: Container[str], who: Requester, operation: Operation, resource: Resource, name: str
+    acls: Acls, super_users: Container[str], requester: Requester, operation: Operation, resource: Resource, name: str
 ) -> AccessDecision:
     """The whole decision."""
-    if who.principal in super_users:
+    if requester.principal in super_users:
         return AccessDecision(True)
-    return acls.verdict(who, operation, resource, name)
+    return acls.verdict(requester, operation, resource, name)

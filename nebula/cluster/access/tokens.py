@@ -71,8 +71,8 @@ class DelegationTokens:
             return self._end(command)
         new = command.token
         self.rows = {token.id: token for token in self.rows.values() if token.ends_ms > new.made_ms}
-        mine = Counter(token.owner for token in self.rows.values())[new.owner]
-        if len(self.rows) >= MAX_TOKENS or mine >= MAX_EACH:
+        owned_count = Counter(token.owner for token in self.rows.values())[new.owner]
+        if len(self.rows) >= MAX_TOKENS or owned_count >= MAX_EACH:
             return refused_result(
                 "TooManyTokens", f"A cluster can have at most {MAX_TOKENS} tokens, and each owner at most {MAX_EACH}."
             )

@@ -67,16 +67,16 @@ class Users:
             if command.first and self.credentials:
                 return refused_result("NotFirst", "The cluster already has users.")
             self.secret = self.secret or sha256(command.server_key.encode()).digest()
-            mine = self.credentials.setdefault(command.user, {})
-            if (replaced := mine.get(command.mechanism, command).stored_key) != command.stored_key:
+            by_mechanism = self.credentials.setdefault(command.user, {})
+            if (replaced := by_mechanism.get(command.mechanism, command).stored_key) != command.stored_key:
                 self.previous_keys[command.user, command.mechanism] = replaced
-            mine[command.mechanism] = command
+            by_mechanism[command.mechanism] = command
             return {}
-        mine = self.credentials.get(command.user, {})
-        if mine.pop(command.mechanism, None) is None:
+        by_mechanism = self.credentials.get(command.user, {})
+        if by_mechanism.pop(command.mechanism, None) is None:
             return refused_result("UnknownUser", f"User '{command.user}' has no password for {command.mechanism}.")
         self.previous_keys.pop((command.user, command.mechanism), None)
-        if not mine:
+        if not by_mechanism:
             del self.credentials[command.user]
         return {}
 
@@ -84,8 +84,8 @@ class Users:
         """The rows are sorted."""
         rows = [
             [c.user, c.mechanism, c.iterations, c.salt, c.stored_key, c.server_key]
-            for _user, mine in sorted(self.credentials.items())
-            for _mechanism, c in sorted(mine.items())
+            for _user, by_mechanism in sorted(self.credentials.items())
+            for _mechanism, c in sorted(by_mechanism.items())
         ]
         return {"secret": self.secret.hex(), "rows": rows}
 

@@ -334,8 +334,8 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
 
     def _assignment_task(self) -> PartitionAssignment:
         found = {name: self._host.topic(name) for name in self.subscribed()}
-        alike = {(member.topics, member.pattern): member for member in self.roster}
-        wanted = {key: self.subscription(member) for key, member in alike.items()}
+        by_subscription = {(member.topics, member.pattern): member for member in self.roster}
+        wanted = {key: self.subscription(member) for key, member in by_subscription.items()}
         members = {
             each.member_id: (
                 each.instance_id,

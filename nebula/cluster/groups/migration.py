@@ -97,9 +97,9 @@ def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
 def _assignment(group: ConsumerGroup, member: ConsumerMember) -> bytes:
     """A classic member's assignment, in the version of its subscription."""
     assert member.classic is not None
-    mine = sorted(group.reads(member).items())
+    owned = sorted(group.reads(member).items())
     version = int.from_bytes(member.classic.protocols[0][1][:2])
-    return encode_assignment([TopicPartition(topic, number) for topic, numbers in mine for number in numbers], version)
+    return encode_assignment([TopicPartition(topic, number) for topic, numbers in owned for number in numbers], version)
 
 
 # Members that speak the classic protocol, in a group of the consumer protocol.

@@ -72,10 +72,10 @@ class Rebalance:
 class RebalanceLog:
     """The latest rebalances of one coordinator's groups. `heard` is called when a rebalance begins and when it ends."""
 
-    def __init__(self, heard: Callable[[Rebalance], None] = lambda _rebalance: None) -> None:
+    def __init__(self, listener: Callable[[Rebalance], None] = lambda _rebalance: None) -> None:
         self._rows: deque[Rebalance] = deque()
         self._counts: Counter[str] = Counter()
-        self._heard = heard
+        self._listener = listener
 
     def begin(self, group: str, generation: int, members: int, cause: Cause, text: str, now: float) -> Rebalance:
         """Record the start of a rebalance. The caller fills in the returned entry as the rebalance proceeds."""
@@ -86,12 +86,12 @@ class RebalanceLog:
         row = Rebalance(group, now, generation, members, cause, text[:TEXT_MAX])
         self._rows.append(row)
         self._counts[group] += 1
-        self._heard(row)
+        self._listener(row)
         return row
 
     def end(self, row: Rebalance, members: int, now: float) -> None:
         row.over, row.ended_with = now, members
-        self._heard(row)
+        self._listener(row)
 
     def _drop(self, row: Rebalance) -> None:
         self._rows.remove(row)
@@ -149,7 +149,8 @@ class EpochHistory:
         fresh = sorted(members - seen.members, key=lambda member: member.member_id)
         reasons = [_gone(group, member, now) for member in gone]
         reasons += [
-            (Cause.JOINED, f"new member {_named(member)} from {member.client_host.lstrip('/')}") for member in fresh
+            (Cause.JOINED, f"new member {_display_name(member)} from {member.client_host.lstrip('/')}")
+            for member in fresh
         ]
         if not reasons:
             other = group.topics_hash != seen.topics_hash
@@ -166,12 +167,12 @@ class EpochHistory:
 def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:
     """Why a member is not there any more."""
     if member.revoke_until <= now:
-        return Cause.SYNC, f"member {_named(member)} did not release its partitions in time"
+        return Cause.SYNC, f"member {_display_name(member)} did not release its partitions in time"
     if group.ends_at(member) <= now:
-        return Cause.SESSION, f"member {_named(member)} sent no heartbeat for {now - member.heard_at:.0f} s"
-    return Cause.LEFT, f"member {_named(member)} left"
+        return Cause.SESSION, f"member {_display_name(member)} sent no heartbeat for {now - member.heard_at:.0f} s"
+    return Cause.LEFT, f"member {_display_name(member)} left"
 
 
-def _named(member: AssignedMember[Any]) -> str:
+def _display_name(member: AssignedMember[Any]) -> str:
     """A member's display name."""
     return member.instance_id or member.client_id or member.member_id

@@ -277,7 +277,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             topics, version = request.topics or frozenset(), self._host.topics_version()
             if version != self._complete_at:
                 topics, self._complete_at = topics | self.subscribed(), version
-            self._initialize(self._missing(topics, request.from_start))
+            self._initialize(self._uninitialized_partitions(topics, request.from_start))
         if request.topics is not None and self._initializing:
             self._waiting.append((request, reply))
         else:
@@ -325,7 +325,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
 
     # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _missing(self, topics: Iterable[str], from_start: bool) -> list[NewState]:
+    def _uninitialized_partitions(self, topics: Iterable[str], from_start: bool) -> list[NewState]:
         """The partitions without share state yet. Those that were added to a known topic are read from their start."""
         found = []
         for name in topics:
@@ -486,14 +486,16 @@ class ShareAssignment:
 
     def run(self) -> dict[str, MemberTarget]:
         """Compute the assignment. Topics with the same subscribers are assigned together."""
-        alike: dict[frozenset[str], list[str]] = {}
+        by_subscription: dict[frozenset[str], list[str]] = {}
         for member, topics in self.members.items():
-            alike.setdefault(topics, []).append(member)
+            by_subscription.setdefault(topics, []).append(member)
         together: dict[tuple[int, ...], list[TopicIdPartition]] = {}
         for name, partitions in sorted(self.topics.items()):
-            together.setdefault(tuple(at for at, topics in enumerate(alike) if name in topics), []).extend(partitions)
+            together.setdefault(tuple(at for at, topics in enumerate(by_subscription) if name in topics), []).extend(
+                partitions
+            )
         target_assignment: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
-        subscribers = list(alike.values())
+        subscribers = list(by_subscription.values())
         for kinds, partitions in together.items():
             candidates = sorted(
                 (member for at in kinds for member in subscribers[at]),

@@ -112,29 +112,29 @@ EMPTY, ONGOING = TransactionStatus.EMPTY, TransactionStatus.ONGOING
 
 
 def begin(
-    row: Transaction | None, asker: ProducerEpoch | None, timeout_ms: int, now_ms: int, fresh_id: int = NO_ID
+    row: Transaction | None, producer: ProducerEpoch | None, timeout_ms: int, now_ms: int, fresh_id: int = NO_ID
 ) -> Transaction:
     """InitProducerId: a producer takes the id over. Whoever had it before is fenced.
 
     An open transaction is aborted first: the row returned is that of its end, and the client has to ask again.
 
-    :param asker: who the producer was, if it continues after an error (KIP-360).
+    :param producer: who the producer was, if it continues after an error (KIP-360).
         It is not fenced by its own earlier tries.
     :raises TransactionRefused: the asker was fenced, or the last transaction is still being ended.
     """
     if row is None:
         return Transaction(producer_id=_taken(fresh_id), epoch=0, timeout_ms=timeout_ms, changed_ms=now_ms)
-    if asker is not None and not _may_go_on(row, asker):
-        raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {asker.epoch} of the producer was fenced")
+    if producer is not None and not _may_continue(row, producer):
+        raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {producer.epoch} of the producer was fenced")
     if row.status.ending:
         raise _busy()
     if row.status is ONGOING:
         fenced = fence(row, now_ms)
-        return fenced if asker is not None else replace(fenced, last_epoch=NO_ID)  # transaction rule 1
+        return fenced if producer is not None else replace(fenced, last_epoch=NO_ID)  # transaction rule 1
     row = replace(row, status=EMPTY, timeout_ms=timeout_ms, started_ms=-1, changed_ms=now_ms, partitions=frozenset())
-    if asker is not None and asker != row.producer and row.epoch <= LAST_EPOCH:
+    if producer is not None and producer != row.producer and row.epoch <= LAST_EPOCH:
         return row  # it missed the response with its new epoch
-    last = asker.epoch if asker is not None else NO_ID
+    last = producer.epoch if producer is not None else NO_ID
     if row.spent:
         return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id, last_epoch=last)
     return replace(row, epoch=row.epoch + 1, last_epoch=last)
@@ -146,37 +146,38 @@ def _taken(fresh_id: int) -> int:
     return fresh_id
 
 
-def _may_go_on(row: Transaction, asker: ProducerEpoch) -> bool:
-    if asker.producer_id == row.producer_id:
-        return asker.epoch in (row.epoch, row.last_epoch)
-    return asker.producer_id == row.previous_id and row.epoch == 0 and asker.epoch == row.last_epoch
+def _may_continue(row: Transaction, producer: ProducerEpoch) -> bool:
+    if producer.producer_id == row.producer_id:
+        return producer.epoch in (row.epoch, row.last_epoch)
+    return producer.producer_id == row.previous_id and row.epoch == 0 and producer.epoch == row.last_epoch
 
 
 def _busy() -> TransactionRefused:
     return TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "the previous transaction is still completing; try again")
 
 
-def _check(row: Transaction | None, asker: ProducerEpoch) -> Transaction:
+def _check(row: Transaction | None, producer: ProducerEpoch) -> Transaction:
     """The row, if it is this producer's. :raises TransactionRefused: it is not."""
-    if row is None or row.producer_id != asker.producer_id:
+    if row is None or row.producer_id != producer.producer_id:
         raise TransactionRefused(
-            errors.INVALID_PRODUCER_ID_MAPPING, f"the transactional id does not belong to producer {asker.producer_id}"
+            errors.INVALID_PRODUCER_ID_MAPPING,
+            f"the transactional id does not belong to producer {producer.producer_id}",
         )
-    if row.epoch != asker.epoch or asker.epoch > LAST_EPOCH:
-        raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {asker.epoch} of the producer was fenced")
+    if row.epoch != producer.epoch or producer.epoch > LAST_EPOCH:
+        raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {producer.epoch} of the producer was fenced")
     return row
 
 
 def add(
-    row: Transaction | None, asker: ProducerEpoch, partitions: Iterable[TransactionPartition], now_ms: int
+    row: Transaction | None, producer: ProducerEpoch, partitions: Iterable[TransactionPartition], now_ms: int
 ) -> Transaction:
     """AddPartitionsToTxn, and whatever does the same: the transaction has records there. The first ones begin it.
 
     :raises TransactionRefused: the producer is fenced or unknown, or its last transaction is still being ended.
     """
-    if row is not None and row.status.ending and asker == row.producer:
+    if row is not None and row.status.ending and producer == row.producer:
         raise _busy()
-    row, wanted = _check(row, asker), frozenset(partitions)
+    row, wanted = _check(row, producer), frozenset(partitions)
     if row.status is ONGOING:
         if wanted <= row.partitions:
             return row
@@ -184,20 +185,26 @@ def add(
     return replace(row, status=ONGOING, partitions=wanted, started_ms=now_ms, changed_ms=now_ms)
 
 
-def verify(row: Transaction | None, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> None:
+def verify(row: Transaction | None, producer: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> None:
     """Check that a transaction is open and has these partitions, before one of them takes its first batch.
 
     :raises TransactionRefused: it has not: the batch is late, or its client forgot to add the partition.
     """
-    if row is not None and row.status.ending and asker == row.producer:
+    if row is not None and row.status.ending and producer == row.producer:
         raise _busy()
-    row = _check(row, asker)
+    row = _check(row, producer)
     if row.status is not ONGOING or not row.partitions.issuperset(partitions):
         raise TransactionRefused(errors.TRANSACTION_ABORTABLE, "the partition was not added to the transaction")
 
 
 def end(
-    row: Transaction | None, asker: ProducerEpoch, commit: bool, now_ms: int, fresh_id: int = NO_ID, *, next_epoch: bool
+    row: Transaction | None,
+    producer: ProducerEpoch,
+    commit: bool,
+    now_ms: int,
+    fresh_id: int = NO_ID,
+    *,
+    next_epoch: bool,
 ) -> Transaction:
     """Handle EndTxn. For a retry of a request that has already taken effect, return the row unchanged.
 
@@ -205,12 +212,12 @@ def end(
     TransactionRefused: the producer is fenced or unknown, nothing is open, it was ended otherwise, or is still being
     ended.
     """
-    if row is not None and next_epoch and _ended_before(row, asker):
+    if row is not None and next_epoch and _ended_before(row, producer):
         _check_same_end(row, commit)
         if row.epoch > LAST_EPOCH:  # `fence` took the last epoch for its markers (rule 3)
             return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id)
         return row
-    known = _check(row, asker)
+    known = _check(row, producer)
     if known.status is ONGOING:
         return _decide(known, commit, fresh_id, now_ms, next_epoch)
     if not next_epoch:
@@ -223,13 +230,13 @@ def end(
     return complete(_decide(replace(known, started_ms=now_ms), commit, fresh_id, now_ms, next_epoch), now_ms)
 
 
-def _ended_before(row: Transaction, asker: ProducerEpoch) -> bool:
+def _ended_before(row: Transaction, producer: ProducerEpoch) -> bool:
     """Whether the request retries the end of a transaction that has already advanced the producer's epoch."""
-    if row.status in (EMPTY, ONGOING) or asker.epoch != row.last_epoch:  # transaction rule 1
+    if row.status in (EMPTY, ONGOING) or producer.epoch != row.last_epoch:  # transaction rule 1
         return False
-    if row.producer_id == asker.producer_id:
-        return row.epoch == asker.epoch + 1
-    return row.previous_id == asker.producer_id and row.epoch == 0 and asker.epoch == LAST_EPOCH
+    if row.producer_id == producer.producer_id:
+        return row.epoch == producer.epoch + 1
+    return row.previous_id == producer.producer_id and row.epoch == 0 and producer.epoch == LAST_EPOCH
 
 
 def _check_same_end(row: Transaction, commit: bool) -> None:

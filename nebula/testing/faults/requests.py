@@ -107,8 +107,10 @@ class ClientRequest:
                 empty = error | {"topics": []}
                 return empty | {"groups": [group | empty for group in body.get("groups", ())]}
             case "FindCoordinator":
-                nobody = error | {"node_id": -1, "host": "", "port": -1}
-                return nobody | {"coordinators": [nobody | {"key": key} for key in body.get("coordinator_keys", ())]}
+                no_coordinator = error | {"node_id": -1, "host": "", "port": -1}
+                return no_coordinator | {
+                    "coordinators": [no_coordinator | {"key": key} for key in body.get("coordinator_keys", ())]
+                }
             case "Heartbeat":
                 return error | {"member_id": None, "member_epoch": 0, "heartbeat_interval_ms": 0, "assignment": None}
         return {"topics": failed(body["topics"], timestamp=-1)}

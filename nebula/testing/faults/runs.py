@@ -196,7 +196,7 @@ class FaultSearch:
                 reported.append(run)
         if reported:
             self.notes.append(
-                f"no failure, because the application reported it ({len(reported)}x): {_described(reported[0])}"
+                f"no failure, because the application reported it ({len(reported)}x): {_describe_failure(reported[0])}"
             )
         if skipped:
             first = calls_of(skipped[0].drawn)
@@ -223,7 +223,7 @@ class FaultSearch:
         if plain.has_failed:
             return plain
         if repeated is None:
-            self.notes.append(f"flaky, because this failure did not repeat: {_described(run)}")
+            self.notes.append(f"flaky, because this failure did not repeat: {_describe_failure(run)}")
         return repeated if len(self.notes) == notes else None
 
     def explain(self, run: FaultRun) -> list[str]:
@@ -243,7 +243,7 @@ class FaultSearch:
         return lines
 
 
-def _described(run: FaultRun) -> str:
+def _describe_failure(run: FaultRun) -> str:
     return f"{shorten(run.failure, 120)} after {calls_of([event.fault for event in run.injected]) or 'no fault'}"
 
 

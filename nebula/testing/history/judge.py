@@ -175,10 +175,17 @@ def missed(case: Case) -> Iterator[Found]:
 def went_back(case: Case) -> Iterator[Found]:
     """End offsets, high watermarks, log starts and committed offsets never go back."""
     for view in case.history.views:
-        for before, look in pairwise(view.looks):
-            if look.value < before.value:
-                times = "" if look.at is None or before.at is None else f" ({before.at:.3f} s, {look.at:.3f} s)"
-                yield Found(look.value, f"{view.observer} saw the {view.what} {before.value}, then {look.value}{times}")
+        for before, observation in pairwise(view.looks):
+            if observation.value < before.value:
+                times = (
+                    ""
+                    if observation.at is None or before.at is None
+                    else f" ({before.at:.3f} s, {observation.at:.3f} s)"
+                )
+                yield Found(
+                    observation.value,
+                    f"{view.observer} saw the {view.what} {before.value}, then {observation.value}{times}",
+                )
 
 
 class Violation(NamedTuple):

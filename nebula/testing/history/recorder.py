@@ -300,8 +300,8 @@ class RecordedGroup:
             return
         progress = self._of(partition)
         if member not in progress.views:
-            looks = progress.views.setdefault(member, [])
-            self._topic.part(partition).views.append(View(f"committed offset of {self.name}", member, looks))
+            observations = progress.views.setdefault(member, [])
+            self._topic.part(partition).views.append(View(f"committed offset of {self.name}", member, observations))
         progress.views[member].append(self._topic.history.observe(offset))
         if offset >= 0:
             progress.reads.late = progress.reads.committed < 0

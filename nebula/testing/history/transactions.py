@@ -42,19 +42,21 @@ class RecordedTransactions:
         Call it when the run is over. `seen`: the transactions of which such readers got records meanwhile.
         `still_open`: what the cluster says of transactions that it should have ended by now.
         """
-        there: dict[bytes, Counter[int]] = {}
+        stored_counts: dict[bytes, Counter[int]] = {}
         for name, partition in found:
-            there.setdefault(name, Counter())[partition] += 1
-        wrong = [
+            stored_counts.setdefault(name, Counter())[partition] += 1
+        problems = [
             f"{name.decode()} is not there, and a reader has got records of it"
-            for name in sorted({*seen} - there.keys())
+            for name in sorted({*seen} - stored_counts.keys())
         ]
         nothing = Counter[int]()
         for name, outcome in self.outcomes.items():
-            whole, part = self._offsets[name], there.pop(name, nothing)
+            whole, part = self._offsets[name], stored_counts.pop(name, nothing)
             if part not in {True: [whole], False: [nothing], None: [whole, nothing]}[outcome]:
                 records = f"{part.total()} of {whole.total()} records are there"
-                wrong.append(f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(part)} of {dict(whole)}")
-        wrong += [f"{name.decode(errors='replace')} is no transaction, and has records" for name in there]
-        torn = [Violation("torn", "transactions", what) for what in wrong]
+                problems.append(
+                    f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(part)} of {dict(whole)}"
+                )
+        problems += [f"{name.decode(errors='replace')} is no transaction, and has records" for name in stored_counts]
+        torn = [Violation("torn", "transactions", what) for what in problems]
         return torn + [Violation("left open", "transactions", what) for what in still_open]

@@ -24,7 +24,7 @@ class Atlas:
     def __init__(self, nodes: Sequence[str], most: int = 2) -> None:
         """`most` nodes may have a fault at the same time."""
         self._nodes = tuple(nodes)
-        self._most = most
+        self._max_faults = most
         self._taken: set[str] = set()
         self._alone = False
         """The node that is taken is about to lose something, and no other may be taken."""
@@ -37,7 +37,7 @@ class Atlas:
 
     def take(
         self,
-        dice: Random,
+        rng: Random,
         count: int = 1,
         alone: bool = False,
         loses: bool = False,
@@ -57,9 +57,9 @@ class Atlas:
                 return ()
             if self._exclusive or (exclusive and (self._taken or self._weak)):
                 return ()
-            if not all_of_them and (len(self._taken) + count > self._most or len(free) < count):
+            if not all_of_them and (len(self._taken) + count > self._max_faults or len(free) < count):
                 return ()
-            chosen = tuple(free if all_of_them else dice.sample(free, count))
+            chosen = tuple(free if all_of_them else rng.sample(free, count))
             self._taken |= set(chosen)
             self._alone = loses
             self._exclusive = set(chosen if exclusive else ())

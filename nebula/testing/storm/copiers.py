@@ -44,7 +44,7 @@ log = logging.getLogger(__name__)
 class Copying(Thread):
     """One copy, with new clients after each error. Its name is its transactional ID, its group and its target topic."""
 
-    def __init__(self, kind: str, bootstrap: str, dice: Random) -> None:
+    def __init__(self, kind: str, bootstrap: str, rng: Random) -> None:
         super().__init__(name=f"copy-by-{kind}", daemon=True)
         self.stop = Event()
         self.commits = 0
@@ -52,7 +52,7 @@ class Copying(Thread):
         """The latest error."""
         self._copy = {"librdkafka": self._with_librdkafka, "nebula": self._with_nebula}[kind]
         self._brokers = bootstrap
-        self._dice = dice
+        self._rng = rng
 
     def run(self) -> None:
         while not self.stop.is_set():
@@ -78,7 +78,7 @@ class Copying(Thread):
                         with client.transaction(records):
                             for record in batch:
                                 client.publish_later(self.name, record.key, b"", partition=record.partition)
-                            if self._dice.random() < ABORTED_SHARE:
+                            if self._rng.random() < ABORTED_SHARE:
                                 client.flush()
                                 raise ChangesMind
                         self.commits += 1
@@ -112,7 +112,7 @@ class Copying(Thread):
                 ends = {record.partition(): record.offset() + 1 for record in batch}
                 offsets = [TopicPartition(SOURCE, partition, end) for partition, end in ends.items()]
                 insist(partial(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata()))
-                if self._dice.random() < ABORTED_SHARE:
+                if self._rng.random() < ABORTED_SHARE:
                     producer.flush(TIMEOUT_S)
                     insist(producer.abort_transaction)
                 else:
@@ -124,9 +124,9 @@ class Copying(Thread):
 class StormCopies:
     """A topic that is written throughout a storm, and a copy of it by each library."""
 
-    def __init__(self, kinds: Sequence[str], bootstrap: str, dice: Callable[[str], Random]) -> None:
-        self._writer = TaskWriting(bootstrap, SOURCE, RecordedTasks(), dice(SOURCE))
-        self._copies = [Copying(kind, bootstrap, dice(f"{kind} copy")) for kind in kinds]
+    def __init__(self, kinds: Sequence[str], bootstrap: str, rng: Callable[[str], Random]) -> None:
+        self._writer = TaskWriting(bootstrap, SOURCE, RecordedTasks(), rng(SOURCE))
+        self._copies = [Copying(kind, bootstrap, rng(f"{kind} copy")) for kind in kinds]
 
     def begin(self, world: StormContext) -> None:
         """Create the topics, and copy from now on."""

@@ -121,14 +121,14 @@ class Diagnosis:
         self._probe.stop.set()
         self._probe.join(READY_S)
 
-    def check(self, dice: Random) -> None:
+    def check(self, rng: Random) -> None:
         """Run all checks. The fault has just begun."""
         self._began = time.monotonic()
         findings = self._watch()
         # A fault may take some seconds to have an effect, so one round at its beginning does not suffice.
         if self._probe.began_at < self._began or not self._probe.succeeds_after(time.monotonic()):
             return self._violation("no progress", f"for {LIMIT_S:g} s: {self._probe.error}")
-        self._stop_a_safe_node(findings, dice)
+        self._stop_a_safe_node(findings, rng)
 
     def _watch(self) -> list[dict[str, Any]]:
         """Run `doctor` until clients make progress and the fault is reported, or the time is up.
@@ -140,20 +140,20 @@ class Diagnosis:
         while (waiting or ended < self._began + UNSEEN_S) and asked < self._began + LIMIT_S:
             asked, findings, ended = time.monotonic(), self._doctor(), time.monotonic()
             failing_s = asked - max(self._probe.ended_at, self._began)
-            if findings and _says_it_works(findings[0]) and failing_s > NOTICED_S:
+            if findings and _reports_healthy(findings[0]) and failing_s > NOTICED_S:
                 self._violation(
                     "false health",
                     f"{findings[0]['text']} Clients had failed for {failing_s:.0f} s: {self._probe.error}",
                 )
             self._note(waiting, "clients make progress", self._probe.began_at >= self._began)
-            self._note(waiting, "doctor names the fault", self._naming(findings))
+            self._note(waiting, "doctor names the fault", self._finding_that_names_fault(findings))
             # A hung node does not respond to `/readyz`, and that wait must not count towards the time of `doctor`.
             is_due = "doctor names the fault" not in waiting or asked > self._began + NOTICED_S
             if is_due and "/readyz fails" in waiting:
                 self._note(waiting, "/readyz fails", self._unready())
         if "doctor names the fault" in waiting:
-            said = [f"{row['node'] or row['check']}: {row['text']}" for row in findings[:1] + _problems(findings[1:])]
-            self._violation("not diagnosed", f"doctor said: {' | '.join(said) or 'nothing'}")
+            lines = [f"{row['node'] or row['check']}: {row['text']}" for row in findings[:1] + _problems(findings[1:])]
+            self._violation("not diagnosed", f"doctor said: {' | '.join(lines) or 'nothing'}")
         if "/readyz fails" in waiting:
             self._violation("not diagnosed", f"/readyz of {self._names[0]} succeeds")
         return findings
@@ -185,7 +185,7 @@ class Diagnosis:
             self._world.timeline.note(f"   doctor has failed: {' '.join(done.stderr.split())[-500:]}")
         return []
 
-    def _naming(self, findings: Sequence[dict[str, Any]]) -> str:
+    def _finding_that_names_fault(self, findings: Sequence[dict[str, Any]]) -> str:
         """The text of a finding that names the fault and its nodes; empty if there is none."""
         for row in _problems(findings):
             text = f"{row['node']}: {row['text']}" if row["node"] else row["text"]
@@ -199,12 +199,12 @@ class Diagnosis:
         except OSError as error:
             return f"it does not respond ({error})"
 
-    def _stop_a_safe_node(self, findings: Sequence[dict[str, Any]], dice: Random) -> None:
+    def _stop_a_safe_node(self, findings: Sequence[dict[str, Any]], rng: Random) -> None:
         """Kill a node that is called safe to stop, if possible one without the fault, and restart it."""
         safe = sorted(row["node"] for row in findings if (row["check"], row["status"]) == ("stopping", "ok"))
         if not safe:
             return self._world.timeline.note("   no node is called safe to stop")
-        name = dice.choice([each for each in safe if each not in self._names] or safe)
+        name = rng.choice([each for each in safe if each not in self._names] or safe)
         cluster, atlas = self._world.cluster, self._world.atlas
         is_taken = name not in self._names and atlas.take_this(name)
         if cluster.processes[name].poll() is None:
@@ -226,7 +226,7 @@ class Diagnosis:
         self._world.violations.append(Violation(rule, self._where, text))
 
 
-def _says_it_works(verdict: dict[str, Any]) -> bool:
+def _reports_healthy(verdict: dict[str, Any]) -> bool:
     return verdict["status"] == "ok" or "Everything works" in verdict["text"]
 
 

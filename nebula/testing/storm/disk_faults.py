@@ -26,17 +26,17 @@ FLIPS = 3
 
 
 @contextmanager
-def slow(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def slow(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Let each sync take up to two seconds longer."""
     for name in names:
-        world.cluster.tampering[name].order(wait_s=dice.choice((0.05, 0.3, 2.0)))
+        world.cluster.tampering[name].order(wait_s=rng.choice((0.05, 0.3, 2.0)))
     yield
     for name in names:
         world.cluster.tampering[name].order(wait_s=0.0)
 
 
 @contextmanager
-def full(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def full(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Fill the nodes' disks."""
     for name in names:
         world.cluster.images[name].fill()
@@ -46,7 +46,7 @@ def full(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[N
 
 
 @contextmanager
-def failing_sync(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def failing_sync(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Let each sync fail, until the node ends because of that.
     If its disk can lose power, what was not synced is gone then."""
     for name in names:
@@ -62,7 +62,7 @@ def failing_sync(world: StormContext, names: Sequence[str], _dice: Random) -> It
 
 
 @contextmanager
-def dead_disk(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def dead_disk(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Let every call of the file system fail, until the node ends because of that. What was not synced is gone."""
     for name in names:
         world.cluster.images[name].cut_power()
@@ -87,7 +87,7 @@ def _ends(world: StormContext, name: str) -> None:
 
 
 @contextmanager
-def power_cut(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def power_cut(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """End nodes, and lose everything that they had not synced."""
     for name in names:
         world.cluster.images[name].cut_power()
@@ -100,7 +100,7 @@ def power_cut(world: StormContext, names: Sequence[str], _dice: Random) -> Itera
 
 
 @contextmanager
-def wipe(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def wipe(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Replace a node's disk by an empty one."""
     with opened(world, names) as name:
         world.cluster.wipe(name)
@@ -110,7 +110,7 @@ def wipe(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[N
 
 
 @contextmanager
-def rollback(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def rollback(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Restore a node's disk from a copy that was made some time ago. The first time only the copy is made."""
     with opened(world, names) as name:
         data, copy = world.cluster.data_dir(name), _copy(world, name)
@@ -126,12 +126,12 @@ def rollback(world: StormContext, names: Sequence[str], dice: Random) -> Iterato
 
 
 @contextmanager
-def truncate(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def truncate(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Cut a file of a log somewhere."""
     with opened(world, names) as name:
-        for files in _chosen(world, name, dice, 1):
-            path = files.path(dice.choice(files.bases))
-            size = dice.randrange(os.path.getsize(path) + 1)
+        for files in _choose_partitions(world, name, rng, 1):
+            path = files.path(rng.choice(files.bases))
+            size = rng.randrange(os.path.getsize(path) + 1)
             world.timeline.note(f"   {path} is truncated at byte {size}")
             os.truncate(path, size)
     yield
@@ -139,10 +139,10 @@ def truncate(world: StormContext, names: Sequence[str], dice: Random) -> Iterato
 
 
 @contextmanager
-def lost_partition(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def lost_partition(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Delete the directory of one partition."""
     with opened(world, names) as name:
-        for files in _chosen(world, name, dice, 1):
+        for files in _choose_partitions(world, name, rng, 1):
             world.timeline.note(f"   {files.directory} is deleted")
             shutil.rmtree(files.directory)
     yield
@@ -150,13 +150,13 @@ def lost_partition(world: StormContext, names: Sequence[str], dice: Random) -> I
 
 
 @contextmanager
-def rot(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def rot(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Change some bytes of records while the node runs. It has to notice by itself, and to repair them."""
     (name,) = names
     world.wait_for_other_nodes(name)
-    chosen = _chosen(world, name, dice, FLIPS)
+    chosen = _choose_partitions(world, name, rng, FLIPS)
     for files in chosen:
-        _flip(world, files, dice)
+        _flip(world, files, rng)
     world.atlas.lost()
     yield
 
@@ -171,21 +171,21 @@ def rot(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[Non
         eventually(f"{files.name} of {name} is repaired", lambda: repaired(files), READY_S)
 
 
-def _flip(world: StormContext, files: PartitionFiles, dice: Random) -> None:
+def _flip(world: StormContext, files: PartitionFiles, rng: Random) -> None:
     batches = [batch for _file, batch in files.batches(check=False)]
-    batch = dice.choice(batches)
+    batch = rng.choice(batches)
     base = max(base for base in files.bases if base <= batch.before)
-    flip_bit(world, files.path(base), batch.at + dice.randrange(batch.header.size), dice)
+    flip_bit(world, files.path(base), batch.at + rng.randrange(batch.header.size), rng)
 
 
-def flip_bit(world: StormContext, path: str, at: int, dice: Random) -> None:
+def flip_bit(world: StormContext, path: str, at: int, rng: Random) -> None:
     """Flip one bit of a byte."""
     world.timeline.note(f"   byte {at} of {path} changes")
     with open(path, "r+b") as file:
         file.seek(at)
         (byte,) = file.read(1)
         file.seek(at)
-        file.write(bytes([byte ^ 1 << dice.randrange(8)]))
+        file.write(bytes([byte ^ 1 << rng.randrange(8)]))
 
 
 def _is_whole(directory: str) -> bool:
@@ -199,10 +199,10 @@ def _is_whole(directory: str) -> bool:
         return not os.path.exists(directory)
 
 
-def _chosen(world: StormContext, name: str, dice: Random, most: int) -> list[PartitionFiles]:
+def _choose_partitions(world: StormContext, name: str, rng: Random, max_count: int) -> list[PartitionFiles]:
     """Some partitions of a node that have records."""
     found = [files for files in find_partitions(world.cluster.data_dir(name)) if any(files.batches(check=False))]
-    return dice.sample(found, min(most, len(found)))
+    return rng.sample(found, min(max_count, len(found)))
 
 
 @contextmanager

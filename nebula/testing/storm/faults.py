@@ -61,7 +61,7 @@ class Fault(NamedTuple):
 
 
 @contextmanager
-def kill(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def kill(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Kill nodes with SIGKILL, all at once."""
     for name in names:
         world.stop_node(name, signal.SIGKILL)
@@ -71,7 +71,7 @@ def kill(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[N
 
 
 @contextmanager
-def freeze(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def freeze(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Stop nodes with SIGSTOP. Their connections stay open, but they do not respond."""
     for name in names:
         world.cluster.processes[name].send_signal(signal.SIGSTOP)
@@ -81,7 +81,7 @@ def freeze(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator
 
 
 @contextmanager
-def upgrade(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def upgrade(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Stop a node as a supervisor does, and start the present version instead of the earlier one."""
     for name in names:
         if code := world.stop_node(name, signal.SIGTERM):
@@ -93,10 +93,10 @@ def upgrade(world: StormContext, names: Sequence[str], _dice: Random) -> Iterato
 
 
 @contextmanager
-def clock(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def clock(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Set the wall clocks of nodes forward or back, by seconds or hours. Monotonic time continues."""
     for name in names:
-        ahead_s = int(dice.choice((-1, 1)) * dice.choice((2, 60, 3600, 80_000)) * dice.uniform(0.5, 1))
+        ahead_s = int(rng.choice((-1, 1)) * rng.choice((2, 60, 3600, 80_000)) * rng.uniform(0.5, 1))
         world.timeline.note(f"   the clock of {name} is wrong by {ahead_s} s")
         world.cluster.tampering[name].order(ahead_s=ahead_s)
     yield
@@ -105,7 +105,7 @@ def clock(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[N
 
 
 @contextmanager
-def kill_store(world: StormContext, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+def kill_store(world: StormContext, _names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Kill the object store with SIGKILL."""
     assert world.cluster.store is not None
     world.cluster.store.kill()
@@ -114,7 +114,7 @@ def kill_store(world: StormContext, _names: Sequence[str], _dice: Random) -> Ite
 
 
 @contextmanager
-def freeze_store(world: StormContext, _names: Sequence[str], _dice: Random) -> Iterator[None]:
+def freeze_store(world: StormContext, _names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Stop the object store with SIGSTOP.
     Pending uploads complete afterwards, when their sender may no longer be the leader."""
     assert world.cluster.store is not None
@@ -125,27 +125,27 @@ def freeze_store(world: StormContext, _names: Sequence[str], _dice: Random) -> I
 
 def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]]) -> Break:
     @contextmanager
-    def cut(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
-        dropped = world.cluster.cut(choose(world, names, dice))
+    def cut(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
+        dropped = world.cluster.cut(choose(world, names, rng))
         yield
         world.cluster.restore_links(dropped)
 
     return cut
 
 
-def _from_all(world: StormContext, names: Sequence[str], dice: Random) -> Sequence[Way]:
+def _from_all(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
     """The links between a node and the others, in both directions. In half of the cases clients still reach it."""
-    others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * dice.choice((0, 1))
+    others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * rng.choice((0, 1))
     return [*product(names, others), *product(others, names)]
 
 
-def _one_way(world: StormContext, names: Sequence[str], dice: Random) -> Sequence[Way]:
+def _one_way(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
     """The links from a node to the others, or from them to it."""
     others = [name for name in world.cluster.names if name not in names]
-    return list(product(names, others) if dice.random() < 0.5 else product(others, names))
+    return list(product(names, others) if rng.random() < 0.5 else product(others, names))
 
 
-def _pair(_world: StormContext, names: Sequence[str], _dice: Random) -> Sequence[Way]:
+def _pair(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[Way]:
     """The links between two nodes. Both still reach all others."""
     first, second = names
     return [(first, second), (second, first)]
@@ -224,30 +224,34 @@ def finish_upgrade(world: StormContext) -> None:
             world.atlas.give([name])
 
 
-def play_store_fault(world: StormContext, kind: str, dice: Random) -> None:
+def play_store_fault(world: StormContext, kind: str, rng: Random) -> None:
     """Play one fault of the object store. The atlas does not know of it, so it excuses no failed operation."""
-    with world.timeline.doing(kind, "of the tier"), FAULTS[kind].play(world, (), dice):
-        time.sleep(dice.uniform(0.2, FAULTS[kind].longest_s))
+    with world.timeline.doing(kind, "of the tier"), FAULTS[kind].play(world, (), rng):
+        time.sleep(rng.uniform(0.2, FAULTS[kind].longest_s))
 
 
-def play(world: StormContext, kind: str, dice: Random) -> bool:
+def play(world: StormContext, kind: str, rng: Random) -> bool:
     """Play one fault from its beginning until the nodes are well again.
     False if the atlas allows none of this kind now."""
     fault = FAULTS[kind]
-    wanted = fault.choose(world, dice) if fault.choose else ()
+    wanted = fault.choose(world, rng) if fault.choose else ()
     exclusive = fault.symptoms is not None or fault.choose is not None
-    names = world.atlas.take(dice, fault.nodes, loses=fault.loses, exclusive=exclusive, wanted=wanted)
+    names = world.atlas.take(rng, fault.nodes, loses=fault.loses, exclusive=exclusive, wanted=wanted)
     if not names:
         return False
-    hold = dice.uniform(fault.shortest_s, fault.longest_s)
+    hold = rng.uniform(fault.shortest_s, fault.longest_s)
     checks = nullcontext() if fault.symptoms is None else Diagnosis(world, kind, names, fault.symptoms)
     try:
-        with checks as diagnosis, world.timeline.doing(kind, " ".join(names)) as deed, fault.play(world, names, dice):
+        with (
+            checks as diagnosis,
+            world.timeline.doing(kind, " ".join(names)) as operation,
+            fault.play(world, names, rng),
+        ):
             until = time.monotonic() + hold
             if diagnosis is not None:
-                diagnosis.check(dice)
+                diagnosis.check(rng)
             time.sleep(max(0.0, until - time.monotonic()))
-        if diagnosis is not None and not deed.done:
+        if diagnosis is not None and not operation.done:
             world.timeline.failed.append(f"{kind} {' '.join(names)} could not be played; the time line says why")
         for name in names:
             eventually(f"{name} answers", lambda: world.is_responding(name), READY_S)

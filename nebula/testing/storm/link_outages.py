@@ -41,28 +41,28 @@ def exposed_links(callers: Sequence[Placement], receivers: Sequence[Placement]) 
     )
 
 
-def draw_link(placements: Mapping[str, Sequence[Placement]], names: Sequence[str], dice: Random) -> Sequence[str]:
+def draw_link(placements: Mapping[str, Sequence[Placement]], names: Sequence[str], rng: Random) -> Sequence[str]:
     """The two ends of a link: usually an exposed one, if there is any."""
     by_call = [exposed_links(placements.get(caller, ()), placements.get(receiver, ())) for caller, receiver in CALLS]
     exposed = [links for links in by_call if links]
-    if exposed and dice.random() >= RANDOM_SHARE:
-        return dice.choice(dice.choice(exposed))
-    return dice.sample(names, 2)
+    if exposed and rng.random() >= RANDOM_SHARE:
+        return rng.choice(rng.choice(exposed))
+    return rng.sample(names, 2)
 
 
-def choose_link(world: StormContext, dice: Random) -> Sequence[str]:
+def choose_link(world: StormContext, rng: Random) -> Sequence[str]:
     """The two ends of the next outage."""
     try:
         placements = world.placements()
     except (NebulaError, OSError):  # the node that was asked is being restarted
         placements = {}
-    return draw_link(placements, world.cluster.names, dice)
+    return draw_link(placements, world.cluster.names, rng)
 
 
 @contextmanager
-def outage(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def outage(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Cut the link between two nodes, and tell the programs that wait for that."""
-    with cut_link(world, names, dice), ExitStack() as programs:
+    with cut_link(world, names, rng), ExitStack() as programs:
         for during in world.during_outage:
             programs.enter_context(during(names))
         yield

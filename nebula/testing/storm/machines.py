@@ -174,10 +174,10 @@ class Machines(ProcessCluster):
             raise answer[0]
         return answer[0]
 
-    def cut(self, ways: Iterable[Way], match: str = "") -> frozenset[Drop]:
+    def cut(self, links: Iterable[Way], match: str = "") -> frozenset[Drop]:
         """Drop everything that goes these ways, or what `match` selects,
         until `restore_links` gets what this returns."""
-        dropped = frozenset((source, destination, match) for source, destination in ways)
+        dropped = frozenset((source, destination, match) for source, destination in links)
         with self._cutting:
             self._cuts.append(dropped)
             self._filter()
@@ -190,11 +190,11 @@ class Machines(ProcessCluster):
             self._filter()
 
     def _filter(self) -> None:
-        ways = sorted({way for dropped in self._cuts for way in dropped})
+        links = sorted({link for dropped in self._cuts for link in dropped})
         rules = {
-            "forward": [f'iifname "{a}" oifname "{b}" {match} drop;' for a, b, match in ways if CLIENTS not in (a, b)],
-            "input": [f'iifname "{a}" {match} drop;' for a, b, match in ways if b == CLIENTS],
-            "output": [f'oifname "{b}" {match} drop;' for a, b, match in ways if a == CLIENTS],
+            "forward": [f'iifname "{a}" oifname "{b}" {match} drop;' for a, b, match in links if CLIENTS not in (a, b)],
+            "input": [f'iifname "{a}" {match} drop;' for a, b, match in links if b == CLIENTS],
+            "output": [f'oifname "{b}" {match} drop;' for a, b, match in links if a == CLIENTS],
         }
         text = "table bridge storm\ndelete table bridge storm\n" + TABLE.format_map(
             {hook: " ".join(drops) for hook, drops in rules.items()}
@@ -265,8 +265,8 @@ class Image:
 
     def fill(self) -> None:
         """Fill the disk. Space that a node releases meanwhile stays free."""
-        room = os.statvfs(self._path)
-        free = room.f_bavail * room.f_frsize
+        usage = os.statvfs(self._path)
+        free = usage.f_bavail * usage.f_frsize
         with open(self._filler, "wb") as file:
             at, step = 0, free
             while step >= 4096:

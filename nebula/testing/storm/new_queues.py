@@ -43,7 +43,7 @@ class SoleMember(Thread):
 
     def run(self) -> None:
         with NebulaClient.at(self._brokers) as client:
-            while self._goes_on():
+            while self._should_continue():
                 try:
                     self._work(client)
                 except ClientError as error:
@@ -52,12 +52,12 @@ class SoleMember(Thread):
 
     def _work(self, client: NebulaClient) -> None:
         with client.consume(TOPIC, group=self.name, protocol="share") as records:
-            while self._goes_on():
+            while self._should_continue():
                 taken = [record.key or b"" for record in records.poll(0.5)]
                 self.tasks.given(taken, last=True)
                 finished(accept(AwaitedClient(records), self.tasks, taken))
 
-    def _goes_on(self) -> bool:
+    def _should_continue(self) -> bool:
         return time.monotonic() < self._until + (FINISH_S if self.tasks.open else 0.0)
 
 

@@ -45,7 +45,7 @@ CHANGES: tuple[dict[str, str], ...] = (
 SIZES = ("segment.bytes", "retention.bytes")
 """The configs that are scaled down with the size of the cluster's logs."""
 ELECT_LEADERS = 43
-ELECTED_OR_AWAY = (84, 80)
+HARMLESS_ELECTION_ERRORS = (84, 80)
 """ElectLeaders' error codes if the first replica leads already, or its node is being restarted."""
 LEAVING_S = 60.0
 """How long the members of a group may take to leave it."""
@@ -87,20 +87,20 @@ class OperatedCluster(Protocol):
 ClusterOperation = Callable[[OperatedCluster, Random], Coroutine[Any, Any, None]]
 
 
-async def create(cluster: OperatedCluster, dice: Random) -> None:
+async def create(cluster: OperatedCluster, rng: Random) -> None:
     """Create a topic, often with the name of a deleted one."""
     if len(cluster.topics.live()) >= MAX_TOPICS:
-        return await delete(cluster, dice)
-    name, partitions = cluster.topics.name(dice)
-    count = max(partitions, dice.randint(1, cluster.max_partitions // 2))
-    configs = _sized(cluster, dice.choice(CONFIGS))
-    await _make(cluster, name, count, dice.choice(cluster.copies), configs, again=partitions > 0)
+        return await delete(cluster, rng)
+    name, partitions = cluster.topics.name(rng)
+    count = max(partitions, rng.randint(1, cluster.max_partitions // 2))
+    configs = _scale_configs(cluster, rng.choice(CONFIGS))
+    await _make(cluster, name, count, rng.choice(cluster.copies), configs, again=partitions > 0)
 
 
-async def create_kept(cluster: OperatedCluster, dice: Random) -> None:
+async def create_kept(cluster: OperatedCluster, rng: Random) -> None:
     """Create a topic that is never deleted, so that it gets a long history."""
-    configs = _sized(cluster, {"segment.bytes": "300000"})
-    await _make(cluster, cluster.topics.name(dice)[0], cluster.kept_partitions, 3, configs, kept=True)
+    configs = _scale_configs(cluster, {"segment.bytes": "300000"})
+    await _make(cluster, cluster.topics.name(rng)[0], cluster.kept_partitions, 3, configs, kept=True)
 
 
 async def _make(
@@ -122,35 +122,35 @@ async def _make(
         cluster.topics.add(topic)
 
 
-def _sized(cluster: OperatedCluster, configs: Mapping[str, str]) -> dict[str, str]:
+def _scale_configs(cluster: OperatedCluster, configs: Mapping[str, str]) -> dict[str, str]:
     """Scale the sizes in these configs to this cluster's logs."""
     return {
         name: str(int(value) // cluster.size_divisor) if name in SIZES else value for name, value in configs.items()
     }
 
 
-async def delete(cluster: OperatedCluster, dice: Random) -> None:
+async def delete(cluster: OperatedCluster, rng: Random) -> None:
     """Delete a topic while clients write to it and read it. Sometimes create it again at once."""
     live = [topic for topic in cluster.topics.live() if not topic.kept]
-    topic = dice.choice(live) if live else None
+    topic = rng.choice(live) if live else None
     if topic is None or not cluster.topics.end(topic):
         return
     with cluster.timeline.doing("delete", topic.name) as deletion:
         await cluster.admin.delete_topic(topic.name)
     if not deletion.done:
         return
-    if cluster.topics.again and dice.random() < 0.3:
+    if cluster.topics.again and rng.random() < 0.3:
         await _make(cluster, topic.name, topic.widest, topic.replicas, topic.configs, again=True)
     else:
         cluster.topics.free(topic)
 
 
-async def grow(cluster: OperatedCluster, dice: Random) -> None:
+async def grow(cluster: OperatedCluster, rng: Random) -> None:
     """Add partitions to a topic."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None or topic.partitions >= cluster.max_partitions or not topic.growing.acquire(blocking=False):
         return
-    more = dice.randint(1, 3)
+    more = rng.randint(1, 3)
     try:
         with cluster.timeline.doing("grow", f"{topic.name} by {more}", topic):
             # An earlier request without a response may have been executed.
@@ -162,23 +162,23 @@ async def grow(cluster: OperatedCluster, dice: Random) -> None:
         topic.growing.release()
 
 
-async def move(cluster: OperatedCluster, dice: Random) -> None:
+async def move(cluster: OperatedCluster, rng: Random) -> None:
     """Begin to move some partitions of a topic to other nodes, sometimes to more or fewer of them."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None:
         return
-    if dice.random() < 0.2:
-        topic.replicas = dice.choice((*cluster.copies, 4))
-    chosen = dice.sample(range(topic.partitions), dice.randint(1, topic.partitions))
+    if rng.random() < 0.2:
+        topic.replicas = rng.choice((*cluster.copies, 4))
+    chosen = rng.sample(range(topic.partitions), rng.randint(1, topic.partitions))
     with cluster.timeline.doing("move", f"{topic.name}: partitions {chosen} to {topic.replicas} nodes", topic):
         ids = sorted(node.id for node in await cluster.admin.nodes())
-        goals = {TopicPartition(topic.name, each): dice.sample(ids, min(topic.replicas, len(ids))) for each in chosen}
+        goals = {TopicPartition(topic.name, each): rng.sample(ids, min(topic.replicas, len(ids))) for each in chosen}
         await cluster.admin.move_replicas(goals)
 
 
-async def elect(cluster: OperatedCluster, dice: Random) -> None:
+async def elect(cluster: OperatedCluster, rng: Random) -> None:
     """Let the first replica of each partition of a topic lead."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None:
         return
     with cluster.timeline.doing("elect", topic.name, topic):
@@ -189,22 +189,22 @@ async def elect(cluster: OperatedCluster, dice: Random) -> None:
         bad = {
             part["error_code"]: part.get("error_message")
             for part in (answer, *parts)
-            if part["error_code"] not in (0, *ELECTED_OR_AWAY)
+            if part["error_code"] not in (0, *HARMLESS_ELECTION_ERRORS)
         }
         if bad and topic.ended is None:
             raise Refused(f"errors by code: {bad}")
 
 
-async def trim(cluster: OperatedCluster, dice: Random) -> None:
+async def trim(cluster: OperatedCluster, rng: Random) -> None:
     """Delete the oldest records of a partition."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None or "compact" in topic.configs.get("cleanup.policy", ""):
         return
-    partition = dice.randrange(topic.partitions)
+    partition = rng.randrange(topic.partitions)
     with cluster.timeline.doing("trim", f"{topic.name}-{partition}", topic):
         low, high = (await cluster.admin.offsets(topic.name)).get(partition, (-1, -1))
         if high > low >= 0:
-            before = dice.randint(low, high)
+            before = rng.randint(low, high)
             topic.recorded.trim(partition, before)
             try:
                 topic.recorded.trimmed(partition, await cluster.admin.delete_records(topic.name, partition, before))
@@ -213,14 +213,14 @@ async def trim(cluster: OperatedCluster, dice: Random) -> None:
                     successor.recorded.trim(partition, before)
 
 
-async def configure(cluster: OperatedCluster, dice: Random) -> None:
+async def configure(cluster: OperatedCluster, rng: Random) -> None:
     """Change configs of a topic in use, such as its segment size, retention or compaction."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None:
         return
     allowed = [each for each in CHANGES if not topic.kept or "retention" not in str(each)]
     allowed = [each for each in allowed if not topic.is_tiered or "compact" not in str(each)]
-    changes = _sized(cluster, dice.choice(allowed))
+    changes = _scale_configs(cluster, rng.choice(allowed))
     with cluster.timeline.doing("configure", f"{topic.name}: {changes}", topic):
         topic.configure(changes)
         try:
@@ -230,32 +230,32 @@ async def configure(cluster: OperatedCluster, dice: Random) -> None:
                 successor.configure(changes)
 
 
-async def reset(cluster: OperatedCluster, dice: Random) -> None:
+async def reset(cluster: OperatedCluster, rng: Random) -> None:
     """Wait until a topic's group has no members, and then set it to the beginning or delete it.
     Both have the same effect."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None or topic.resting or not topic.read:
         return
     topic.resting = True
     try:
-        with cluster.timeline.doing("reset", f"the group of {topic.name}", topic) as deed:
+        with cluster.timeline.doing("reset", f"the group of {topic.name}", topic) as operation:
             await cluster.until("the group's consumers ended", lambda: not topic.members, LEAVING_S)
             await cluster.until("nobody asks for its offsets", lambda: topic.setting.acquire(blocking=False), LEAVING_S)
             try:
-                await _set_to_the_beginning(cluster, dice, topic)
+                await _set_to_the_beginning(cluster, rng, topic)
             except GroupNotEmpty:  # a LeaveGroup was lost with the coordinator, and that session has not ended
                 cluster.timeline.note(f"   the group of {topic.name} still lists a member that is gone: not changed")
             finally:
                 topic.setting.release()
-        if not deed.done:
+        if not operation.done:
             topic.new_group()  # the old group's position is now unknown
         topic.read = False
     finally:
         topic.resting = False
 
 
-async def _set_to_the_beginning(cluster: OperatedCluster, dice: Random, topic: OperatedTopic) -> None:
-    if dice.random() < 0.3:
+async def _set_to_the_beginning(cluster: OperatedCluster, rng: Random, topic: OperatedTopic) -> None:
+    if rng.random() < 0.3:
         with suppress(InvalidGroup):  # it was deleted before, and no member has joined since
             await cluster.admin.delete_group(topic.group.name)
     else:
@@ -264,9 +264,9 @@ async def _set_to_the_beginning(cluster: OperatedCluster, dice: Random, topic: O
         topic.group.reset(partition, 0)
 
 
-async def look(cluster: OperatedCluster, dice: Random) -> None:
+async def look(cluster: OperatedCluster, rng: Random) -> None:
     """Run all the read-only queries that an operator would use."""
-    topic = _one(cluster, dice)
+    topic = _one(cluster, rng)
     if topic is None:
         return
     with cluster.timeline.doing("look", f"at {topic.name}", topic):
@@ -280,9 +280,9 @@ async def look(cluster: OperatedCluster, dice: Random) -> None:
                 await admin.group_lag(topic.group.name, seconds=True)
 
 
-def _one(cluster: OperatedCluster, dice: Random) -> OperatedTopic | None:
+def _one(cluster: OperatedCluster, rng: Random) -> OperatedTopic | None:
     live = cluster.topics.live()
-    return dice.choice(live) if live else None
+    return rng.choice(live) if live else None
 
 
 OPERATIONS: dict[ClusterOperation, int] = {

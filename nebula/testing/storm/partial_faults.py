@@ -36,56 +36,56 @@ def _links(world: StormContext, name: str) -> tuple[list[Way], list[Way]]:
 
 
 @contextmanager
-def _dropped(world: StormContext, ways: Sequence[Way], match: str = "") -> Iterator[None]:
-    dropped = world.cluster.cut(ways, match)
+def _dropping_packets(world: StormContext, links: Sequence[Way], match: str = "") -> Iterator[None]:
+    dropped = world.cluster.cut(links, match)
     try:
         yield
     finally:
         world.cluster.restore_links(dropped)
 
 
-def isolate(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def isolate(world: StormContext, names: Sequence[str], _rng: Random) -> AbstractContextManager[None]:
     """Cut a node off from the others. Clients still reach it."""
     outgoing, incoming = _links(world, names[0])
-    return _dropped(world, outgoing + incoming)
+    return _dropping_packets(world, outgoing + incoming)
 
 
-def cut_link(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def cut_link(world: StormContext, names: Sequence[str], _rng: Random) -> AbstractContextManager[None]:
     """Cut the link between two nodes. Both reach all others."""
     first, second = names
-    return _dropped(world, [(first, second), (second, first)])
+    return _dropping_packets(world, [(first, second), (second, first)])
 
 
-def firewall(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def firewall(world: StormContext, names: Sequence[str], rng: Random) -> AbstractContextManager[None]:
     """Block the connections that a node opens to the others, or those that they open to it.
     The other direction works."""
-    is_outgoing = dice.random() < 0.5
+    is_outgoing = rng.random() < 0.5
     world.timeline.note(f"   the {'outgoing' if is_outgoing else 'incoming'} connections of {names[0]} are blocked")
     ports = [Ports.of(world.cluster.port(name)) for name in world.cluster.names]
     listening = ", ".join(f"{each.gossip}, {each.raft}" for each in ports)
     match = f"meta l4proto {{ tcp, udp }} th dport {{ {listening} }}"
-    return _dropped(world, _links(world, names[0])[0 if is_outgoing else 1], match)
+    return _dropping_packets(world, _links(world, names[0])[0 if is_outgoing else 1], match)
 
 
-def large_packets(world: StormContext, names: Sequence[str], _dice: Random) -> AbstractContextManager[None]:
+def large_packets(world: StormContext, names: Sequence[str], _rng: Random) -> AbstractContextManager[None]:
     """Lose the large packets between a node and the others, as with a wrong MTU."""
     outgoing, incoming = _links(world, names[0])
-    return _dropped(world, outgoing + incoming, f"meta length > {MAX_PACKET_BYTES}")
+    return _dropping_packets(world, outgoing + incoming, f"meta length > {MAX_PACKET_BYTES}")
 
 
 @contextmanager
-def delay(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def delay(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Delay all packets between a node and the others."""
-    seconds = dice.choice((0.02, 0.1, 0.3))
+    seconds = rng.choice((0.02, 0.1, 0.3))
     world.timeline.note(f"   the packets of {names[0]} take {seconds:g} s in each direction")
     addresses = {name: world.cluster.address(name) for name in world.cluster.names}
     outgoing, incoming = _links(world, names[0])
-    with _dropped(world, outgoing + incoming, "ether type ip"), forwarded_late(names[0], addresses, seconds):
+    with _dropping_packets(world, outgoing + incoming, "ether type ip"), forwarded_late(names[0], addresses, seconds):
         yield
 
 
 @contextmanager
-def _ordered(world: StormContext, names: Sequence[str], **orders: int) -> Iterator[None]:
+def _tampering(world: StormContext, names: Sequence[str], **orders: int) -> Iterator[None]:
     for name in names:
         world.cluster.tampering[name].order(**orders)
     try:
@@ -95,65 +95,65 @@ def _ordered(world: StormContext, names: Sequence[str], **orders: int) -> Iterat
             world.cluster.tampering[name].order(**dict.fromkeys(orders, 0))
 
 
-def hung_sync(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def hung_sync(world: StormContext, names: Sequence[str], rng: Random) -> AbstractContextManager[None]:
     """Let no sync return. In half of the cases the disk is slow first,
     so that the node syncs on a thread and keeps responding."""
-    if dice.random() < 0.5:
+    if rng.random() < 0.5:
         world.timeline.note(f"   the disk of {names[0]} is slow before it hangs")
-        with _ordered(world, names, sync_delay_us=50_000):
+        with _tampering(world, names, sync_delay_us=50_000):
             time.sleep(3)
-    return _ordered(world, names, hang=1)
+    return _tampering(world, names, hang=1)
 
 
 @contextmanager
-def read_error(world: StormContext, names: Sequence[str], dice: Random) -> Iterator[None]:
+def read_error(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Let the reads of a sector fail with EIO until it is written again.
     It is in a segment that the probe reads, and must be repaired."""
     (name,) = names
     segments = glob(os.path.join(world.cluster.data_dir(name), "partitions", f"*-{PROBE}-*", "*.log"))
     segments = sorted(each for each in segments if os.path.getsize(each) > SECTOR_BYTES)
     led = [index for index in range(len(world.cluster.names)) if world.cluster.leader_of(PROBE, index) == name]
-    path = dice.choice([each for each in segments if any(f"-{PROBE}-{index}/" in each for index in led)] or segments)
+    path = rng.choice([each for each in segments if any(f"-{PROBE}-{index}/" in each for index in led)] or segments)
     inode, tampering = os.stat(path).st_ino, world.cluster.tampering[name]
 
     def is_repaired() -> bool:
         return not tampering.orders().bad_inode or not os.path.exists(path) or os.stat(path).st_ino != inode
 
     world.timeline.note(f"   the first sector of {path} cannot be read")
-    with _ordered(world, names, bad_inode=inode, bad_sector=0):
+    with _tampering(world, names, bad_inode=inode, bad_sector=0):
         yield
         eventually(f"{path} is repaired", is_repaired, READY_S)
 
 
 @contextmanager
-def late_requests(world: StormContext, names: Sequence[str], _dice: Random) -> Iterator[None]:
+def late_requests(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[None]:
     """Let some requests of clients arrive after their retry."""
 
     def count() -> int:
         return sum(world.cluster.tampering[name].late_count() for name in names)
 
     before = count()
-    with _ordered(world, names, late_requests=1):
+    with _tampering(world, names, late_requests=1):
         yield
         eventually("a request arrives after its retry", lambda: count() > before)
     world.timeline.note(f"   {count() - before} requests have arrived after their retry")
 
 
-def truncate_file(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def truncate_file(world: StormContext, names: Sequence[str], rng: Random) -> AbstractContextManager[None]:
     """Cut any file of a node that is down, and start the node."""
 
     def damage(path: str) -> None:
-        size = dice.randrange(_used_bytes(path))
+        size = rng.randrange(_used_bytes(path))
         world.timeline.note(f"   {path} is truncated at byte {size}")
         os.truncate(path, size)
 
-    return _damaged(world, names, dice, damage)
+    return _damaged(world, names, rng, damage)
 
 
-def flip_file(world: StormContext, names: Sequence[str], dice: Random) -> AbstractContextManager[None]:
+def flip_file(world: StormContext, names: Sequence[str], rng: Random) -> AbstractContextManager[None]:
     """Flip a bit in any file of a node that is down, and start the node."""
     return _damaged(
-        world, names, dice, lambda path: disk_faults.flip_bit(world, path, dice.randrange(_used_bytes(path)), dice)
+        world, names, rng, lambda path: disk_faults.flip_bit(world, path, rng.randrange(_used_bytes(path)), rng)
     )
 
 
@@ -164,7 +164,7 @@ def _used_bytes(path: str) -> int:
 
 
 @contextmanager
-def _damaged(world: StormContext, names: Sequence[str], dice: Random, damage: Callable[[str], None]) -> Iterator[None]:
+def _damaged(world: StormContext, names: Sequence[str], rng: Random, damage: Callable[[str], None]) -> Iterator[None]:
     """Each kind of file is equally likely.
     A node gets an empty disk if it refuses, with an error code, to start or to open a replica."""
     with disk_faults.opened(world, names) as name:
@@ -173,7 +173,7 @@ def _damaged(world: StormContext, names: Sequence[str], dice: Random, damage: Ca
             for file in set(files) - set(NOT_DATA):
                 if _used_bytes(path := os.path.join(folder, file)):
                     by_kind.setdefault(file.rpartition(".")[2], []).append(path)
-        path = dice.choice(sorted(by_kind[dice.choice(sorted(by_kind))]))
+        path = rng.choice(sorted(by_kind[rng.choice(sorted(by_kind))]))
         damage(path)
     logged = len(world.cluster.log(name))
     world.cluster.spawn(name)
@@ -184,10 +184,10 @@ def _damaged(world: StormContext, names: Sequence[str], dice: Random, damage: Ca
     ended_by_itself = process.poll() is not None
     yield
     if ended_by_itself or process.poll() == disk_faults.FAILED:
-        said = world.cluster.log(name)[logged:]
-        if not REFUSAL.search(said):
+        new_log = world.cluster.log(name)[logged:]
+        if not REFUSAL.search(new_log):
             world.unexpected_exits.append(
-                f"{name} exited with status {process.returncode} and no error code: {said[-500:]}"
+                f"{name} exited with status {process.returncode} and no error code: {new_log[-500:]}"
             )
         world.timeline.note(f"   {name} does not run with this file, so its disk is replaced")
     elif os.path.basename(path) == "start" and CLOSED_REPLICA.search(world.cluster.log(name), logged):

@@ -112,9 +112,9 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
     Half of the storms have transactions, and half a queue. An upgrade begins with a version that may know neither,
     nor the newer groups. A storm with link outages always has transactions, and shorter pauses between its faults.
     """
-    dice = Random(f"{seed} plan")
+    rng = Random(f"{seed} plan")
     of_nodes = sorted(name for name in allowed if FAULTS[name].nodes)
-    kinds = dice.sample(of_nodes, min(len(of_nodes), dice.randint(2, 4)))
+    kinds = rng.sample(of_nodes, min(len(of_nodes), rng.randint(2, 4)))
     newest = "upgrade" not in kinds
     producers = sorted(name for name, kind in PRODUCERS.items() if find_spec(kind.module))
     consumers = sorted(name for name, module in MODULES.items() if find_spec(module))
@@ -124,15 +124,15 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
         seconds=seconds,
         nodes=nodes,
         faults=tuple(kinds),
-        breakers=dice.choice((1, 2, 2)),
+        breakers=rng.choice((1, 2, 2)),
         tiered=tiered,
         store_faults=tuple(name for name in allowed if name not in of_nodes),
-        producers=tuple(dice.sample(producers, min(2, len(producers)))),
+        producers=tuple(rng.sample(producers, min(2, len(producers)))),
         consumers=tuple(name for name in consumers if newest or not name.endswith("-coordinated")),
-        auto_create=dice.random() < 0.1,
-        patience=dice.choice((1, 3, 3, 3)),
-        transactors=tuple(transactors if dice.random() < 0.5 and newest else ()),
-        workers=3 if dice.random() < 0.5 and newest else 0,
+        auto_create=rng.random() < 0.1,
+        patience=rng.choice((1, 3, 3, 3)),
+        transactors=tuple(transactors if rng.random() < 0.5 and newest else ()),
+        workers=3 if rng.random() < 0.5 and newest else 0,
     )
     if plan.link_outages:
         return replace(plan, transactors=tuple(transactors), breakers=1, operators=1, fault_pause_s=3.0)

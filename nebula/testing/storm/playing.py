@@ -75,12 +75,12 @@ def _play(order: Order, privileges: Privileges) -> int:
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"
     _print(f"Storm {plan.seed}: {plan.nodes} nodes, {plan.seconds:.0f} s of {kinds}")
     skipped = sorted(set(wanted) - set(allowed))
-    for why, needs_compiler in ((_lacking(privileges), False), ("there is no C compiler", True)):
+    for why, needs_compiler in ((_missing_requirements(privileges), False), ("there is no C compiler", True)):
         if names := [name for name in skipped if FAULTS[name].compiler == needs_compiler]:
             _print(f"  Skipped, because {why}: {', '.join(names)}")
     _print(f"  Writers use {' and '.join(plan.producers)}. Timeline, in seconds:")
-    said = os.path.join(order.directory, "clients.log")  # the client libraries' log
-    logging.basicConfig(filename=said, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
+    log_path = os.path.join(order.directory, "clients.log")  # the client libraries' log
+    logging.basicConfig(filename=log_path, level=logging.WARNING, format="%(asctime)s %(name)s %(message)s")
     before = order.before if "upgrade" in plan.faults else ""
     with Machines(
         plan.nodes,
@@ -100,7 +100,7 @@ def _play(order: Order, privileges: Privileges) -> int:
     return 1 if outcome.violations else 0
 
 
-def _lacking(privileges: Privileges) -> str:
+def _missing_requirements(privileges: Privileges) -> str:
     """Why some faults cannot be played."""
     if privileges.network:
         return "only root may mount disks (with e2fsprogs)"

@@ -32,19 +32,19 @@ log = logging.getLogger(__name__)
 class TaskWriting(Thread):
     """Writes tasks, a few at a time."""
 
-    def __init__(self, bootstrap: str, topic: str, tasks: RecordedTasks, dice: Random) -> None:
+    def __init__(self, bootstrap: str, topic: str, tasks: RecordedTasks, rng: Random) -> None:
         super().__init__(name=f"writer of {topic}", daemon=True)
         self._topic = topic
         self.stop = Event()
         self._brokers = bootstrap
         self._tasks = tasks
-        self._dice = dice
+        self._rng = rng
 
     def run(self) -> None:
         number = 0
         with NebulaClient.at(self._brokers) as client:
-            while not self.stop.wait(self._dice.random() * PAUSE_S):
-                count = self._dice.choice(BURSTS)
+            while not self.stop.wait(self._rng.random() * PAUSE_S):
+                count = self._rng.choice(BURSTS)
                 names = [b"task %d" % each for each in range(number, number + count)]
                 number += count
                 self._tasks.sent(names)
@@ -59,25 +59,25 @@ class TaskWriting(Thread):
 class TaskWorking(Thread):
     """Works on tasks. Now and then it gives up in the middle, and comes back as another member."""
 
-    def __init__(self, name: str, bootstrap: str, tasks: RecordedTasks, dice: Random) -> None:
+    def __init__(self, name: str, bootstrap: str, tasks: RecordedTasks, rng: Random) -> None:
         super().__init__(name=name, daemon=True)
         self.stop = Event()
         self._brokers = bootstrap
         self._tasks = tasks
-        self._dice = dice
+        self._rng = rng
         self._until = 0.0
 
     def run(self) -> None:
         with NebulaClient.at(self._brokers) as client:
-            while self._goes_on():
+            while self._should_continue():
                 try:
                     with client.consume(TOPIC, group=GROUP, protocol="share") as records:
-                        finished(shift(AwaitedClient(records), self._tasks, self._goes_on, self._gives_up))
+                        finished(shift(AwaitedClient(records), self._tasks, self._should_continue, self._gives_up))
                 except (ClientError, GivesUp) as why:
                     log.warning("%s leaves the queue: %s", self.name, why)
-                time.sleep(self._dice.random() * PAUSE_S)
+                time.sleep(self._rng.random() * PAUSE_S)
 
-    def _goes_on(self) -> bool:
+    def _should_continue(self) -> bool:
         """Whether to continue: the worker runs until time is up and no tasks are left."""
         if not self.stop.is_set():
             self._until = time.monotonic() + FINISH_S
@@ -85,17 +85,17 @@ class TaskWorking(Thread):
         return self._tasks.open and time.monotonic() < self._until
 
     def _gives_up(self) -> bool:
-        return not self.stop.is_set() and self._dice.random() < 0.05
+        return not self.stop.is_set() and self._rng.random() < 0.05
 
 
 class StormQueue:
     """The queue of a storm, with its writer and its workers."""
 
-    def __init__(self, workers: int, bootstrap: str, dice: Callable[[str], Random]) -> None:
+    def __init__(self, workers: int, bootstrap: str, rng: Callable[[str], Random]) -> None:
         self.tasks = RecordedTasks()
-        self._writer = TaskWriting(bootstrap, TOPIC, self.tasks, dice("task writer"))
+        self._writer = TaskWriting(bootstrap, TOPIC, self.tasks, rng("task writer"))
         names = [f"worker {number}" for number in range(workers)]
-        self._workers = [TaskWorking(name, bootstrap, self.tasks, dice(name)) for name in names]
+        self._workers = [TaskWorking(name, bootstrap, self.tasks, rng(name)) for name in names]
 
     def begin(self, world: StormContext) -> None:
         """Make the queue, and use it from now on."""
@@ -160,14 +160,14 @@ async def make_queue(cluster: OperatedCluster) -> None:
 
 
 async def shift(
-    records: Any, tasks: RecordedTasks, goes_on: Callable[[], object], gives_up: Callable[[], bool]
+    records: Any, tasks: RecordedTasks, should_continue: Callable[[], object], gives_up: Callable[[], bool]
 ) -> None:
     """Take tasks and accept them, as one member of the group.
     `records` is its consumer, whose methods return awaitables.
 
     :raises GivesUp: the worker ends in the middle of its work, because `gives_up` says so.
     """
-    while goes_on():
+    while should_continue():
         taken = [record.key for record in await records.poll(timeout=0.5)]
         tasks.given(taken)
         if gives_up():
@@ -175,10 +175,12 @@ async def shift(
         await accept(records, tasks, taken)
 
 
-async def finish(admin: Any, records: Any, tasks: RecordedTasks, goes_on: Callable[[], object]) -> list[Violation]:
+async def finish(
+    admin: Any, records: Any, tasks: RecordedTasks, should_continue: Callable[[], object]
+) -> list[Violation]:
     """Be the last worker, until each record of the queue was accepted or given up. Returns what is wrong.
 
-    `admin` is a client whose methods return awaitables. `goes_on` says for how long the worker tries.
+    `admin` is a client whose methods return awaitables. `should_continue` says for how long the worker tries.
     """
     while True:
         taken = [record.key for record in await records.poll(timeout=0.5)]
@@ -186,7 +188,7 @@ async def finish(admin: Any, records: Any, tasks: RecordedTasks, goes_on: Callab
         await accept(records, tasks, taken)
         known = {row.partition: row.lag for row in await admin.group_lag(GROUP)}
         lags = {partition: known.get(partition, UNREAD) for partition in range(PARTITIONS)}
-        if not any(lags.values()) or not goes_on():
+        if not any(lags.values()) or not should_continue():
             return tasks.judge(lags)
 
 

@@ -36,7 +36,7 @@ class Reading(Thread):
         bootstrap: str,
         topics: OperatedTopics,
         timeline: Timeline,
-        dice: Random,
+        rng: Random,
     ) -> None:
         super().__init__(name=f"reader {name}", daemon=True)
         self.stop = Event()
@@ -50,16 +50,16 @@ class Reading(Thread):
         self._brokers = bootstrap
         self._topics = topics
         self._timeline = timeline
-        self._dice = dice
+        self._rng = rng
 
     def run(self) -> None:
-        while not self.stop.wait(self._dice.random() * REST_S):
+        while not self.stop.wait(self._rng.random() * REST_S):
             live = self._topics.live()
             if not live:
                 continue
-            topic, kind = self._dice.choice(live), self._dice.choice(self._kinds)
+            topic, kind = self._rng.choice(live), self._rng.choice(self._kinds)
             try:
-                self._stint(topic, kind, self._dice.choice(STINTS_S))
+                self._read_for_a_while(topic, kind, self._rng.choice(STINTS_S))
             except Exception as error:
                 # A connection fails while its node is restarted.
                 if topic.ended is None and type(error).__name__ != "KafkaConnectionError":
@@ -77,8 +77,8 @@ class Reading(Thread):
         frames = ", ".join(f"{call.name} ({call.filename}:{call.lineno})" for call in calls)
         return f"it did not end within {seconds:.0f} s. It is in {frames}"
 
-    def _stint(self, topic: OperatedTopic, kind: str, seconds: float) -> None:
-        partition = None if self._grouped else self._dice.randrange(topic.partitions)
+    def _read_for_a_while(self, topic: OperatedTopic, kind: str, seconds: float) -> None:
+        partition = None if self._grouped else self._rng.randrange(topic.partitions)
         with topic.reading(self._grouped) as allowed:
             if not allowed:
                 return

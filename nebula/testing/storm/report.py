@@ -75,8 +75,8 @@ def lines(outcome: Outcome) -> Iterator[str]:
 
 
 def _meaning(rule: str) -> str:
-    said = MEANINGS.get(rule) or (RULES[rule].__doc__ if rule in RULES else "") or ""
-    return " ".join(said.split())
+    explanation = MEANINGS.get(rule) or (RULES[rule].__doc__ if rule in RULES else "") or ""
+    return " ".join(explanation.split())
 
 
 def _locations(directory: str, violation: Violation) -> Iterator[str]:

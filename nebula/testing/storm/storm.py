@@ -68,33 +68,33 @@ class Storm:
         self._calm = Event()
         clients = (cluster.bootstrap, topics, self._timeline)
         self._writing = [
-            Writing(kind, f"{kind}-{number}", history, *clients, self._dice(f"writer {number}"))
+            Writing(kind, f"{kind}-{number}", history, *clients, self._rng(f"writer {number}"))
             for number, kind in enumerate(plan.producers)
         ]
         self._reading = [
-            Reading(f"r{number}", number % 2 == 1, plan.consumers, *clients, self._dice(f"reader {number}"))
+            Reading(f"r{number}", number % 2 == 1, plan.consumers, *clients, self._rng(f"reader {number}"))
             for number in range(plan.readers)
         ]
         self._programs: list[StormLedger | StormQueue | NewQueues | StormCopies] = []
         if plan.link_outages:
             self._programs += [
-                StormLedger(plan.transactors, cluster.bootstrap, self._dice, plan.coordinator_partitions),
+                StormLedger(plan.transactors, cluster.bootstrap, self._rng, plan.coordinator_partitions),
                 NewQueues(),
-                StormCopies(plan.transactors, cluster.bootstrap, self._dice),
+                StormCopies(plan.transactors, cluster.bootstrap, self._rng),
             ]
         elif plan.transactors:
-            self._programs.append(StormLedger(plan.transactors, cluster.bootstrap, self._dice))
+            self._programs.append(StormLedger(plan.transactors, cluster.bootstrap, self._rng))
         if plan.workers:
-            self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._dice))
+            self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._rng))
         work = [(self._operate, f"operator {number}") for number in range(plan.operators)]
         work += [(self._break, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
         work += [(self._break_store, "store faults")] if plan.store_faults else []
-        work.append((self._look_on, "onlooker"))
-        self._working = [Thread(target=call, args=(self._dice(name),), name=name, daemon=True) for call, name in work]
+        work.append((self._watch_offsets, "onlooker"))
+        self._working = [Thread(target=call, args=(self._rng(name),), name=name, daemon=True) for call, name in work]
         self._watch = nodes.NodeWatch(cluster, atlas)
         self._faults: Counter[str] = Counter()
 
-    def _dice(self, name: str) -> Random:
+    def _rng(self, name: str) -> Random:
         return Random(f"{self._plan.seed} {name}")
 
     def run(self) -> Outcome:
@@ -102,9 +102,9 @@ class Storm:
         if "aiokafka" in self._plan.producers:
             import aiokafka  # noqa: F401  # its modules cannot be imported by two threads at once
 
-        dice = self._dice("first topics")
+        rng = self._rng("first topics")
         for make in (create_kept, create):
-            finished(make(self._world, dice))
+            finished(make(self._world, rng))
         if self._plan.partial:
             create_probe_topic(self._world)
         for programs in self._programs:
@@ -130,41 +130,41 @@ class Storm:
             del outcome.operations[kind]
         return outcome
 
-    def _operate(self, dice: Random) -> None:
+    def _operate(self, rng: Random) -> None:
         # Writers may wait a minute for the records of a deleted topic,
         # which would delay the check that the copies commit again.
         kinds = [kind for kind in OPERATIONS if not (kind is operations.delete and self._plan.link_outages)]
         weights = [OPERATIONS[kind] for kind in kinds]
-        while not self._calm.wait(dice.random() * self._plan.pause_s):
-            kind = dice.choices(kinds, weights)[0]
+        while not self._calm.wait(rng.random() * self._plan.pause_s):
+            kind = rng.choices(kinds, weights)[0]
             try:
-                finished(kind(self._world, dice))
+                finished(kind(self._world, rng))
             except Exception as error:
                 self._timeline.failed.append(f"{kind.__name__}: {type(error).__name__}: {error}")
 
-    def _break(self, dice: Random) -> None:
-        while not self._calm.wait(dice.uniform(0.5, self._plan.fault_pause_s)):
-            kind = dice.choice(self._plan.faults)
+    def _break(self, rng: Random) -> None:
+        while not self._calm.wait(rng.uniform(0.5, self._plan.fault_pause_s)):
+            kind = rng.choice(self._plan.faults)
             try:
-                if faults.play(self._world, kind, dice):
+                if faults.play(self._world, kind, rng):
                     self._faults[kind] += 1
             except Exception as error:
                 self._timeline.failed.append(f"{kind}: {type(error).__name__}: {error}")
 
-    def _break_store(self, dice: Random) -> None:
+    def _break_store(self, rng: Random) -> None:
         kinds = cycle(self._plan.store_faults)
-        while not self._calm.wait(dice.uniform(2.0, self._plan.pause_s * 2)):
+        while not self._calm.wait(rng.uniform(2.0, self._plan.pause_s * 2)):
             kind = next(kinds)
-            faults.play_store_fault(self._world, kind, dice)
+            faults.play_store_fault(self._world, kind, rng)
             self._faults[kind] += 1
 
-    def _look_on(self, dice: Random) -> None:
+    def _watch_offsets(self, rng: Random) -> None:
         """Query offsets periodically. They must never decrease, and must cover everything acknowledged before."""
-        while not self._calm.wait(dice.uniform(0.5, 2.0)):
+        while not self._calm.wait(rng.uniform(0.5, 2.0)):
             live = self._world.topics.live()
             try:
                 if live:
-                    dice.choice((ask_group, ask_offsets))(self._world, dice.choice(live), "the onlooker")
+                    rng.choice((ask_group, ask_offsets))(self._world, rng.choice(live), "the onlooker")
             except NebulaError:
                 pass  # the topic was deleted meanwhile, or no node can respond now
 
@@ -242,9 +242,9 @@ RESTARTED_S = 60.0
 """A restarted node is ready after this time at the latest, even on a busy cluster."""
 
 
-async def restart(world: StormContext, dice: Random) -> None:
+async def restart(world: StormContext, rng: Random) -> None:
     """Stop one node as a supervisor does, and start it again, as in a rolling restart."""
-    names = world.atlas.take(dice, alone=True)
+    names = world.atlas.take(rng, alone=True)
     if not names:
         return
     (name,) = names
@@ -257,7 +257,7 @@ async def restart(world: StormContext, dice: Random) -> None:
             world.timeline.note(f"   {name} exited with status {code} after {time.monotonic() - began:.1f} s")
             if code:
                 world.unexpected_exits.append(f"{name} exited with status {code} after SIGTERM")
-            time.sleep(dice.choice((0.0, 1.0, 5.0)))
+            time.sleep(rng.choice((0.0, 1.0, 5.0)))
             world.cluster.spawn(name)
             _wait_until_ready(world, name)
     finally:
@@ -281,7 +281,7 @@ def _wait_until_ready(world: StormContext, name: str) -> None:
             world.timeline.note(f"   waited {time.monotonic() - began:.1f} s for {name}; the last reason was: {reason}")
 
 
-async def measure(world: StormContext, _dice: Random) -> None:
+async def measure(world: StormContext, _rng: Random) -> None:
     """Ask all nodes for their metrics, as a monitor does."""
     with world.timeline.doing("measure", "all nodes"):
         for name in world.cluster.names:
@@ -378,22 +378,22 @@ def read_back(world: StormContext) -> int:
     return count
 
 
-def ask_group(world: StormContext, topic: OperatedTopic, who: str) -> None:
+def ask_group(world: StormContext, topic: OperatedTopic, observer_name: str) -> None:
     """Fetch the committed offsets of a topic's group, and add them to the history."""
     with topic.setting:
         group = topic.group
         if not topic.read:
             return
         for partition in range(topic.partitions):
-            group.ask(who, partition)
+            group.ask(observer_name, partition)
         for tp, offset in world.client.group_offsets(group.name).items():
             if tp.topic == topic.name:
-                group.fetched(who, tp.partition, offset)
+                group.fetched(observer_name, tp.partition, offset)
 
 
-def ask_offsets(world: StormContext, topic: OperatedTopic, who: str) -> None:
+def ask_offsets(world: StormContext, topic: OperatedTopic, observer_name: str) -> None:
     """Fetch the start and end offsets of a topic's partitions, and add them to the history."""
-    observers = {partition: topic.recorded.observer(who, partition) for partition in range(topic.partitions)}
+    observers = {partition: topic.recorded.observer(observer_name, partition) for partition in range(topic.partitions)}
     for observer in observers.values():
         observer.ask()
     for partition, (low, high) in world.client.offsets(topic.name).items():
@@ -461,7 +461,7 @@ class Writing(Thread):
         bootstrap: str,
         topics: OperatedTopics,
         timeline: Timeline,
-        dice: Random,
+        rng: Random,
     ) -> None:
         super().__init__(name=f"writer {name}", daemon=True)
         self.kind = kind
@@ -478,7 +478,7 @@ class Writing(Thread):
         self._brokers = bootstrap
         self._topics = topics
         self._timeline = timeline
-        self._dice = dice
+        self._rng = rng
         self._lock = Lock()
         self._row = 0
         """How many records were refused since the last one that was stored."""
@@ -487,10 +487,10 @@ class Writing(Thread):
         producer = self._open()
         closing: list[Thread] = []
         while not self.stop.is_set():
-            topic = self._topics.pick(self._dice)
+            topic = self._topics.pick(self._rng)
             if topic is not None:
                 self._burst(producer, topic)
-            producer.serve(self._dice.choice(PAUSES_S))
+            producer.serve(self._rng.choice(PAUSES_S))
             while self.waiting > MAX_RECORDS_IN_FLIGHT and not self.stop.is_set():
                 producer.serve(0.05)
             if self._row > HOPELESS:
@@ -512,20 +512,18 @@ class Writing(Thread):
 
     def _burst(self, producer: StormProducer, topic: OperatedTopic) -> None:
         """Send some records: mostly a few small ones, sometimes many, sometimes large ones."""
-        count, size = self._dice.choice(
-            ((1, 100), (5, 200), (20, 200), (20, 200), (100, 500), (400, 100), (20, 50_000))
-        )
+        count, size = self._rng.choice(((1, 100), (5, 200), (20, 200), (20, 200), (100, 500), (400, 100), (20, 50_000)))
         name, sender = self._senders[-1]
         rows = []
         for _ in range(count):
-            key = b"k%d" % self._dice.randrange(KEYS)
+            key = b"k%d" % self._rng.randrange(KEYS)
             number = sender.send(topic.recorded, key)
-            rows.append((key, encode(name, number, size), partial(self._answered, topic, sender, number)))
+            rows.append((key, encode(name, number, size), partial(self._on_delivery, topic, sender, number)))
         with self._lock:
             self.waiting += count
         producer.send(topic.name, rows)
 
-    def _answered(
+    def _on_delivery(
         self, topic: OperatedTopic, sender: RecordedSender, number: int, partition: int, offset: int, error: str
     ) -> None:
         """A record was stored, or the producer gave it up. Then it may be stored all the same."""

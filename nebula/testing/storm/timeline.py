@@ -57,10 +57,10 @@ class Timeline:
     def doing(self, kind: str, what: str, topic: OperatedTopic | None = None) -> Iterator[Deed]:
         """Wraps one operation, and logs when it begins and how it ends. It may fail if `topic` is deleted meanwhile."""
         began = self._clock()
-        deed = Deed()
+        operation = Deed()
         self.note(f"{kind} {what}")
         try:
-            yield deed
+            yield operation
         except Exception as error:
             if topic is not None and topic.ended is not None:
                 return self.note(f"   {kind} {what}: the topic has been deleted")
@@ -71,6 +71,6 @@ class Timeline:
             self.failed.append(text)
             self.note(f"FAILED after {self._clock() - began:.1f} s: {text}")
         else:
-            deed.done = True
+            operation.done = True
             self.done[kind] += 1
             self.note(f"   done after {self._clock() - began:.1f} s: {kind} {what}")

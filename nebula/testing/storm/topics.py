@@ -110,7 +110,7 @@ class OperatedTopics:
         """Names of topics that exist, or that are being created or deleted."""
         self._names = 0
 
-    def name(self, dice: Random) -> tuple[str, int]:
+    def name(self, rng: Random) -> tuple[str, int]:
         """A name for a new topic, and how many partitions the last topic of this name had; 0 for a new name.
 
         The new topic must not have fewer: clients may still hold records for a partition that would not come back.
@@ -118,7 +118,7 @@ class OperatedTopics:
         with self._lock:
             free = {topic.name: topic.widest for topic in self._all if topic.name not in self._taken}
             name, partitions = (
-                dice.choice(sorted(free.items())) if self.again and free and dice.random() < 0.5 else ("", 0)
+                rng.choice(sorted(free.items())) if self.again and free and rng.random() < 0.5 else ("", 0)
             )
             if not name:
                 self._names += 1
@@ -159,9 +159,9 @@ class OperatedTopics:
             topic.recorded.end()
             return first
 
-    def pick(self, dice: Random) -> OperatedTopic | None:
+    def pick(self, rng: Random) -> OperatedTopic | None:
         """A random topic to write to. It may be one that is just being deleted."""
         now = self._now()
         with self._lock:
             found = [topic for topic in self._all if topic.ended is None or now - topic.ended < FAREWELL_S]
-        return dice.choice(found) if found else None
+        return rng.choice(found) if found else None

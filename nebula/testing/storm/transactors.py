@@ -37,7 +37,7 @@ DELAYED_S, LONG_OPEN_S = 1.5, 4.0
 """A transaction that was delayed by the first time stays open for the second."""
 PARTITIONS_PER_COORDINATOR = 3
 """With this many partitions, default placement has leaders that share no partition's replicas with a coordinator."""
-STINT_S = 15.0
+SESSION_S = 15.0
 """The seconds after which a reader starts over."""
 CALM_S = 180.0
 """A healed cluster has ended every transaction by then, on a busy machine."""
@@ -161,18 +161,18 @@ class Transacting(Thread):
 
     pause_s = PAUSE_S
 
-    def __init__(self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random) -> None:
+    def __init__(self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, rng: Random) -> None:
         super().__init__(name=name, daemon=True)
         self.stop = Event()
         self._kind = kind
         self._brokers = bootstrap
         self._recorded = recorded
-        self._dice = dice
+        self._rng = rng
 
     def run(self) -> None:
         client: StormTransactor | None = None
         number = 0
-        while not self.stop.wait(self._dice.random() * self.pause_s):
+        while not self.stop.wait(self._rng.random() * self.pause_s):
             number += 1
             try:
                 client = client or TRANSACTORS[self._kind](self._brokers, self.name)
@@ -182,13 +182,13 @@ class Transacting(Thread):
                 if client is not None:
                     client.close()
                 client = None
-                self.stop.wait(self._dice.random() * PAUSE_S)
+                self.stop.wait(self._rng.random() * PAUSE_S)
         if client is not None:
             client.close()
 
     def _transact(self, client: StormTransactor, number: int) -> None:
-        partitions = [self._dice.randrange(PARTITIONS) for _ in range(self._dice.choice(SIZES))]
-        self._write(client, f"{self._kind} {number}".encode(), partitions, self._dice.random() < 0.7)
+        partitions = [self._rng.randrange(PARTITIONS) for _ in range(self._rng.choice(SIZES))]
+        self._write(client, f"{self._kind} {number}".encode(), partitions, self._rng.random() < 0.7)
 
     def _write(
         self, client: StormTransactor, name: bytes, partitions: Sequence[int], commit: bool, hold: Hold | None = None
@@ -211,20 +211,20 @@ class Alternating(Transacting):
     pause_s = 0.0
 
     def __init__(
-        self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, dice: Random, partitions: int
+        self, name: str, kind: str, bootstrap: str, recorded: RecordedTransactions, rng: Random, partitions: int
     ) -> None:
-        super().__init__(name, kind, bootstrap, recorded, dice)
+        super().__init__(name, kind, bootstrap, recorded, rng)
         self._partitions = partitions
         self._held_until = math.inf
 
     def _transact(self, client: StormTransactor, number: int) -> None:
-        size = self._dice.choice((2, self._partitions // 2, self._partitions, self._partitions))
-        partitions = self._dice.sample(range(self._partitions), size)
+        size = self._rng.choice((2, self._partitions // 2, self._partitions, self._partitions))
+        partitions = self._rng.sample(range(self._partitions), size)
         self._write(client, f"{self.name} {number}".encode(), partitions, number % 2 == 1, self._hold)
 
     def _hold(self) -> None:
         was_delayed = time.monotonic() - self._held_until > DELAYED_S
-        time.sleep(LONG_OPEN_S if was_delayed else self._dice.uniform(*OPEN_S))
+        time.sleep(LONG_OPEN_S if was_delayed else self._rng.uniform(*OPEN_S))
         self._held_until = time.monotonic()
 
 
@@ -249,7 +249,7 @@ class CommittedReading(Thread):
             while not self.stop.is_set():
                 try:
                     with client.consume(TOPIC) as records:
-                        until = time.monotonic() + STINT_S
+                        until = time.monotonic() + SESSION_S
                         while time.monotonic() < until and not self.stop.is_set():
                             self.seen.update(record.key or b"" for record in records.poll(0.5))
                 except ClientError as error:
@@ -261,7 +261,7 @@ class StormLedger:
     """The programs of a storm that write in transactions, and their topic."""
 
     def __init__(
-        self, kinds: Sequence[str], bootstrap: str, dice: Callable[[str], Random], coordinators: int = 0
+        self, kinds: Sequence[str], bootstrap: str, rng: Callable[[str], Random], coordinators: int = 0
     ) -> None:
         """With `coordinators`, the partition count of the transaction log,
         each of these has an `Alternating` program of each kind."""
@@ -271,10 +271,10 @@ class StormLedger:
         writers: list[Transacting] = []
         for kind in kinds:
             for name in (coordinated_name(kind, index, coordinators) for index in range(coordinators)):
-                writers.append(Alternating(name, kind, bootstrap, self.recorded, dice(name), self._partitions))
+                writers.append(Alternating(name, kind, bootstrap, self.recorded, rng(name), self._partitions))
             if not coordinators:
                 name = f"{kind} transactor"
-                writers.append(Transacting(name, kind, bootstrap, self.recorded, dice(name)))
+                writers.append(Transacting(name, kind, bootstrap, self.recorded, rng(name)))
         self._programs: list[Transacting | CommittedReading] = [*writers, self._reader]
 
     def begin(self, world: StormContext) -> None:

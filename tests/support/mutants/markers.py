@@ -48,7 +48,7 @@ MEMBERS_IN_MARKERS = (
            (Test("broker.control.test_move_steps.MoveStepTests.test_the_next_step"),
             Seeds("moves during a restore", (3,)), TimedModel("moves in markers"))),
     Mutant("the survivor of two replicas takes an offset of a topic that is being restored",
-           LoneReplicas._go_on, "(lost, in_marker)", "(lost)",
+           LoneReplicas._continue_alone, "(lost, in_marker)", "(lost)",
            (Test(f"{MOVES}.test_one_of_two_disks_is_replaced"), TimedModel("a lost disk of two"))),
     Mutant("a leader that stands appends entries of the term that it has not won",
            RaftNode.propose, "before = self.tail.end()", "before = self.tail.end(); self.lead.term = self.term",

@@ -482,13 +482,13 @@ GROUPS = (
 )
 TRANSACTIONS = (
     Mutant("a fenced producer ends the transaction of the next one",
-           transitions._check, "row.epoch != asker.epoch or asker.epoch > LAST_EPOCH", "False",
+           transitions._check, "row.epoch != producer.epoch or producer.epoch > LAST_EPOCH", "False",
            (Test("cluster.test_transaction_states.TakeoverTests.test_another_producer_takes_over"),)),
     Mutant("a fenced producer takes its ID back while its successor waits for the abort",
            transitions.begin, "replace(fenced, last_epoch=NO_ID)", "fenced",
            (Test("cluster.test_transaction_states.TakeoverTests.test_before_the_successor_retries"),)),
     Mutant("a fenced producer gets the new epoch in the response to its abort",
-           transitions._ended_before, " or asker.epoch != row.last_epoch", "",
+           transitions._ended_before, " or producer.epoch != row.last_epoch", "",
            (Test("cluster.test_transaction_states.TakeoverTests.test_before_the_successor_retries"),)),
     Mutant("a late client commits what was aborted because it took too long",
            transitions.fence, "epoch=row.epoch + 1, ", "",

@@ -219,7 +219,7 @@ def batches_of(
     """
     limit = int(effective_config(topic.configs, "max.message.bytes"))
     batches: dict[int, list[tuple[list[int], bytearray]]] = {}
-    for index, groups in _grouped(records, topic, turn, limit - HEADER_SIZE).items():
+    for index, groups in _group_into_batches(records, topic, turn, limit - HEADER_SIZE).items():
         for numbers in groups:
             first = producer.sequences.get((topic.topic_id, index), 0)
             producer.sequences[topic.topic_id, index] = first + len(numbers)
@@ -232,7 +232,9 @@ def batches_of(
     return batches
 
 
-def _grouped(records: list[PostedRecord], topic: Topic, turn: int, batch_bytes: int) -> dict[int, list[list[int]]]:
+def _group_into_batches(
+    records: list[PostedRecord], topic: Topic, turn: int, batch_bytes: int
+) -> dict[int, list[list[int]]]:
     """The indexes of the records, by partition and batch."""
     count = len(topic.partitions)
     needs_keys = "compact" in effective_config(topic.configs, "cleanup.policy") and topic.name not in INTERNAL

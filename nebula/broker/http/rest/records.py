@@ -273,7 +273,7 @@ class HttpRecords:
         self._throttled: dict[tuple[str, str], float] = {}
         """The time until which a principal is throttled for a Kafka API."""
         self._readers = self._turn = 0
-        forward_kafka_request.serve(calls, self._relayed)
+        forward_kafka_request.serve(calls, self._handle_relayed)
 
     async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
         """:param still: fails once the caller's credentials are no longer valid.
@@ -303,21 +303,23 @@ class HttpRecords:
 
     # ── Kafka requests ──────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _here(self, frame: bytearray, principal: str, host: str) -> bytes:
+    async def _handle_locally(self, frame: bytearray, principal: str, host: str) -> bytes:
         request = wire.decode_request(memoryview(frame))
         if request.api_key not in [wire.NUMBERS[name] for name in VERSIONS]:
             raise NebulaError(f"API {request.api_key} is not forwarded")
         body = await maybeDeferred(self._dispatch, request, self._caller(principal, host)._replace(client_id=CLIENT_ID))
         return b"".join(wire.encode_response(request.api_key, request.version, 0, body))[4:]
 
-    async def _relayed(self, frame: str, principal: str, host: str) -> str:
-        return base64.b64encode(await self._here(bytearray(base64.b64decode(frame)), principal, host)).decode()
+    async def _handle_relayed(self, frame: str, principal: str, host: str) -> str:
+        return base64.b64encode(
+            await self._handle_locally(bytearray(base64.b64decode(frame)), principal, host)
+        ).decode()
 
     async def _call(
         self, node: NodeName | None, name: str, body: dict[str, Any], caller: Caller
     ) -> dict[str, Any] | None:
         """The node's response; None if there is none, in which case another node may have to be tried."""
-        key, who = wire.NUMBERS[name], (caller.principal, caller.host.removeprefix("/"))
+        key, identity = wire.NUMBERS[name], (caller.principal, caller.host.removeprefix("/"))
         frame = bytearray(b"".join(wire.encode_request(key, VERSIONS[name], 0, CLIENT_ID, body))[4:])
         if node is None:
             return None
@@ -327,10 +329,12 @@ class HttpRecords:
             await producer.wait_for_budget(len(frame), self._groups_of(body))
         try:
             if node == self._cluster.me.node:
-                encoded = await with_timeout(self._clock, CALL_S, Deferred.fromCoroutine(self._here(frame, *who)))
+                encoded = await with_timeout(
+                    self._clock, CALL_S, Deferred.fromCoroutine(self._handle_locally(frame, *identity))
+                )
             else:
                 with producer.reserving(len(frame)) if producer else nullcontext():
-                    asked = self._calls.ask(node, forward_kafka_request, base64.b64encode(frame).decode(), *who)
+                    asked = self._calls.ask(node, forward_kafka_request, base64.b64encode(frame).decode(), *identity)
                     encoded = base64.b64decode(await asked)
         except (NebulaError, TimeoutError):
             return None

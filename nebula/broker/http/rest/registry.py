@@ -78,14 +78,14 @@ class TaskProcess:
         line = json.dumps(task).encode() + b"\n"
         key = sha256(line).digest() if self._remembers else b""
         with self._lock:
-            said = self._answers.get(key) or self._ask(line)
-            response = json.loads(said)
+            payload = self._answers.get(key) or self._ask(line)
+            response = json.loads(payload)
             if "result" not in response:
                 raise RegistryRefusal(response["number"], response["text"])
             if self._remembers and key not in self._answers:
                 if self._size > MAX_CACHE_BYTES:
                     self._answers, self._size = {}, 0
-                self._answers[key], self._size = said, self._size + len(said) + 200
+                self._answers[key], self._size = payload, self._size + len(payload) + 200
         return response["result"]
 
     def _ask(self, line: bytes) -> bytes:
@@ -95,9 +95,9 @@ class TaskProcess:
             with suppress(OSError):
                 process.stdin.write(line)
                 process.stdin.flush()
-                said = process.stdout.readline()
-                if said.endswith(b"\n"):
-                    return said
+                payload = process.stdout.readline()
+                if payload.endswith(b"\n"):
+                    return payload
             if self._end():
                 break
         raise RegistryRefusal(42209, "Parsing this takes too much time or memory")
@@ -254,8 +254,8 @@ class SchemaRegistry(NodeService):
             raise
 
     async def _change(self, request: RegistryRequest, caller: Caller) -> Any:
-        who = caller.principal, caller.host.removeprefix("/")
-        said = request.method, list(request.path), request.query, request.body, *who
+        identity = caller.principal, caller.host.removeprefix("/")
+        payload = request.method, list(request.path), request.query, request.body, *identity
         until, why = self._clock.seconds() + CHANGE_S, NO_LEADER
         while self._clock.seconds() < until:
             if self._schemas.topic is None and await self._schemas.catch_up() and self._schemas.topic is None:
@@ -271,7 +271,7 @@ class SchemaRegistry(NodeService):
             leader, topic = self._schemas.leader, self._schemas.topic
             if leader is not None and topic is not None:
                 try:
-                    asked = self._cluster.ask_leader(topic.partitions[0].group, change_schema_registry, *said)
+                    asked = self._cluster.ask_leader(topic.partitions[0].group, change_schema_registry, *payload)
                     result = await (asked if leader == self._cluster.me.node else self._while_leading(leader, asked))
                 except NebulaError as error:
                     # Done twice, a deletion might delete two latest versions.
@@ -403,7 +403,7 @@ class SchemaRegistry(NodeService):
                             found.setdefault(f" {each.id}", text)
                         if subject == f"{topic}-value" and not each.deleted:
                             found["latest"] = text
-                        size += 2 * (len(text.text) + sum(len(said) for _name, said in text.imports))
+                        size += 2 * (len(text.text) + sum(len(payload) for _name, payload in text.imports))
         return found
 
     def decoded(

@@ -89,7 +89,7 @@ class RestService(NodeService):
         records = call.path[0] == "topics"
         kind = _registry_media_type(call.headers.get("accept", ""))
         try:
-            caller = self._admitted(call)
+            caller = self._admit(call)
             if records and call.path[2:] == ["schedules"]:
                 return await self._schedules.answer(call, caller)
             if records:
@@ -100,9 +100,9 @@ class RestService(NodeService):
             status = getattr(error, "status", 503)
             if records:
                 return RecordRequestRefused.reply(error)
-            said = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
+            error_body = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
             headers = {"allow": _allowed_methods(call)} if status == 405 else {}
-            return HttpReply(status, kind, json.dumps(said).encode(), headers)
+            return HttpReply(status, kind, json.dumps(error_body).encode(), headers)
         if found is None:
             return HttpReply(204, kind, b"")
         return HttpReply(
@@ -119,7 +119,7 @@ class RestService(NodeService):
         }
         return responses.get((request.method, *request.path))
 
-    def _admitted(self, call: HttpCall) -> Caller:
+    def _admit(self, call: HttpCall) -> Caller:
         """:raises NebulaError: with a `status`."""
         cluster = self._cluster
         if call.foreign:

@@ -60,8 +60,8 @@ class TableResponse:
         key = f"{subject.rpartition('-')[2]} {name}" if isinstance(name, int) else name or "latest"
         if of_any_topic and key not in self._schemas:
             key = f" {name}"
-        if key not in self._parsed and (said := self._schemas.get(key)):
-            self._parsed[key] = parsed(SchemaText(said[0], said[1], tuple(map(tuple, said[2]))))
+        if key not in self._parsed and (definition := self._schemas.get(key)):
+            self._parsed[key] = parsed(SchemaText(definition[0], definition[1], tuple(map(tuple, definition[2]))))
         return self._parsed.get(key)
 
     def _raws(
@@ -116,16 +116,16 @@ class TableResponse:
             self._find(self._kept)
         self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas is not False)
         self._left = self._limit
-        first, again = self._written(self._kept or ()), self._kept is None
+        first, again = self._encode_rows(self._kept or ()), self._kept is None
         # The notices are sent before the records of a large range are written.
         may_escape = self._form == "csv" and self._escape_formulas is None and (again or self._writer.escaped)
         return first, again, [*([ESCAPED] if may_escape else []), *self._shape.notices()]
 
     def write(self, *piece: Any) -> tuple[str, float]:
         """Like `look`, with the next bytes."""
-        return self._written(self._raws(*piece)), self._left
+        return self._encode_rows(self._raws(*piece)), self._left
 
-    def _written(self, raws: Any) -> str:
+    def _encode_rows(self, raws: Any) -> str:
         return base64.b64encode(b"".join(self._writer.write(self._shape.rows(raw)) for raw in raws)).decode()
 
     def close(self) -> str:

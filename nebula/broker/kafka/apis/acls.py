@@ -64,8 +64,8 @@ class AclApi:
             if not self.authorizer.enabled:
                 raise CallRefused(*NO_AUTHORIZER)
             wanted = _filter(body)
-        except CallRefused as wrong:
-            return {"error_code": wrong.kafka_code, "error_message": str(wrong), "resources": []}
+        except CallRefused as problem:
+            return {"error_code": problem.kafka_code, "error_message": str(problem), "resources": []}
         found = [
             rule
             for rule in self.cluster.state.access.acls.listed(wanted)
@@ -111,7 +111,7 @@ class AclApi:
         except NebulaError as refused:
             return self.DELETED.refuse_all(body, code_of(refused), str(refused))
         rows = [
-            {"error_code": 0, "error_message": None, "matching_acls": [*map(_matching, rules)]}
+            {"error_code": 0, "error_message": None, "matching_acls": [*map(_matching_acl_row, rules)]}
             for rules in removed_acls(outcome)
         ]
         return {"filter_results": rows}
@@ -126,7 +126,7 @@ def _entry(rule: Rule) -> bodies.DescribeAclsResponseAcls:
     return {"principal": rule.principal, "host": rule.host, "operation": rule.operation, "permission_type": permission}
 
 
-def _matching(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
+def _matching_acl_row(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
     return {
         "error_code": 0,
         "error_message": None,
@@ -169,19 +169,19 @@ def parse_rule(row: Any) -> Rule:
     resource = _word(Resource, row["resource_type"], Resource.ANY)
     name = row["resource_name"]
     principal = row["principal"]
-    wrong = ""
+    problem = ""
     if resource is Resource.CLUSTER and name != CLUSTER_NAME:
-        wrong = f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}."
+        problem = f"The only valid name for the CLUSTER resource is {CLUSTER_NAME}."
     elif not 1 <= len(name) <= MAX_NAME_LENGTH:
-        wrong = f"A resource name must have 1 to {MAX_NAME_LENGTH} characters."
+        problem = f"A resource name must have 1 to {MAX_NAME_LENGTH} characters."
     elif not all(principal.partition(":")) or len(principal) > MAX_NAME_LENGTH:
-        wrong = (
+        problem = (
             f"A principal must have a type and a name, such as User:alice, and at most {MAX_NAME_LENGTH} characters."
         )
     elif row["permission_type"] not in (DENY, ALLOW):
-        wrong = "An ACL's permission type must be ALLOW or DENY."
-    if wrong:
-        raise CallRefused(errors.INVALID_REQUEST, wrong)
+        problem = "An ACL's permission type must be ALLOW or DENY."
+    if problem:
+        raise CallRefused(errors.INVALID_REQUEST, problem)
     return Rule(
         principal,
         _host(row["host"]),
@@ -202,8 +202,8 @@ def _host(text: str) -> str:
         return text
     try:
         return plain_address(text)
-    except ValueError as wrong:
-        raise CallRefused(errors.INVALID_REQUEST, f"A host must be an IP address or *, not {text[:80]!r}.") from wrong
+    except ValueError as problem:
+        raise CallRefused(errors.INVALID_REQUEST, f"A host must be an IP address or *, not {text[:80]!r}.") from problem
 
 
 @dataclass(eq=False, repr=False)
@@ -227,8 +227,8 @@ class QuotaApi:
                 "A filter must name each entity type at most once, and match an exact name, the default, or any name."
             )
             return {"error_code": errors.INVALID_REQUEST, "error_message": text, "entries": None}
-        if strange := sorted(wanted.keys() - {USER, CLIENT, IP, ""}):
-            text = f"Quotas apply to user, client-id and ip, not to {strange[0]!r}."
+        if unknown := sorted(wanted.keys() - {USER, CLIENT, IP, ""}):
+            text = f"Quotas apply to user, client-id and ip, not to {unknown[0]!r}."
             return {"error_code": errors.UNSUPPORTED_VERSION, "error_message": text, "entries": None}
         if "" in wanted or (IP in wanted and len(wanted) > 1):
             text = "A filter can combine user and client-id, but ip must be used alone."

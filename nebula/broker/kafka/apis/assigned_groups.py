@@ -277,7 +277,7 @@ class AssignedGroupApi:
             rack=body["rack_id"],
             rebalance_ms=body["rebalance_timeout_ms"],
             topology=topology,
-            owned=_owned(body),
+            owned=_owned_tasks(body),
             process_id=body["process_id"],
             endpoint=StreamsEndpoint(endpoint["host"], endpoint["port"]) if endpoint is not None else None,
             tags=tuple(sorted((row["key"], row["value"]) for row in tags)) if tags is not None else None,
@@ -295,12 +295,12 @@ class AssignedGroupApi:
 
         :raises GroupError: it names topics that are forbidden, or that the caller may not describe.
         """
-        said = body["topology"]
-        if said is None:
+        declared = body["topology"]
+        if declared is None:
             return None
-        if any(row["source_topic_regex"] for row in said["subtopologies"]):
+        if any(row["source_topic_regex"] for row in declared["subtopologies"]):
             raise GroupError(errors.INVALID_REQUEST, "Regular expressions for source topics are not supported yet.")
-        topology = read_topology(said)
+        topology = read_topology(declared)
         names = sorted(topology.named())
         own = [name for name in names if name in INTERNAL]
         if own:
@@ -445,7 +445,7 @@ def known_group(shard: GroupShard, name: str) -> ShareGroup:
     return group_of_kind(shard, name, ShareGroup, "share")
 
 
-def _owned(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
+def _owned_tasks(body: bodies.StreamsGroupHeartbeatRequest) -> frozenset[StreamsTask] | None:
     """The tasks that the member owns. :raises GroupError: the request lists them for only some roles."""
     reported: dict[TaskRole, Sequence[Any] | None] = {
         TaskRole.ACTIVE: body["active_tasks"],
@@ -593,17 +593,17 @@ class InternalTopics:
         self._authorizer = authorizer
         self._quotas = quotas
         self._reactor = reactor
-        self._coming: set[str] = set()
+        self._creating: set[str] = set()
         self._refused: dict[str, tuple[float, str]] = {}
         """The time of the next attempt to create each topic, and why the last one failed."""
 
     def create(
-        self, topics: Sequence[InternalTopic], partitions: Mapping[str, int], caller: Caller, patience_s: float
+        self, topics: Sequence[InternalTopic], partitions: Mapping[str, int], caller: Caller, retry_after_s: float
     ) -> str:
         """Start creating the missing topics. Return any obstacle as a suffix for a message, or an empty string.
 
         :param partitions: the required partition count of each topic.
-        :param patience_s: the delay before a refused topic is retried.
+        :param retry_after_s: the delay before a refused topic is retried.
         """
         now = self._reactor.seconds()
         if not self._authorizer.may(caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME):
@@ -618,32 +618,32 @@ class InternalTopics:
                 return f"; Unauthorized to CREATE on topics {', '.join(denied)}."
         self._refused = {name: row for name, row in self._refused.items() if row[0] > now}
         for topic in topics:
-            if topic.name not in self._coming and topic.name not in self._refused:
-                self._begin(topic, partitions[topic.name], caller, patience_s)
+            if topic.name not in self._creating and topic.name not in self._refused:
+                self._begin(topic, partitions[topic.name], caller, retry_after_s)
         reasons = [f"{row.name} ({self._refused[row.name][1]})" for row in topics if row.name in self._refused]
         if not reasons:
             return ""
         more = f" and {len(reasons) - NAMED} more" if len(reasons) > NAMED else ""
         return f"; Creation failed: {', '.join(reasons[:NAMED])}{more}."
 
-    def _begin(self, topic: InternalTopic, partitions: int, caller: Caller, patience_s: float) -> None:
+    def _begin(self, topic: InternalTopic, partitions: int, caller: Caller, retry_after_s: float) -> None:
         try:
             command = self._topics.plan(topic.name, partitions, topic.replication or -1, configs=dict(topic.configs))
             self._quotas.change(caller, "CreateTopics", VERSION, partitions)
         except NebulaError as refused:
-            self._refuse(topic.name, patience_s, str(refused))
+            self._refuse(topic.name, retry_after_s, str(refused))
             return
-        self._coming.add(topic.name)
+        self._creating.add(topic.name)
         done = self._topics.create(command)
-        done.addBoth(partial(self._over, topic.name, patience_s))
+        done.addBoth(partial(self._on_creation_finished, topic.name, retry_after_s))
 
-    def _over(self, name: str, patience_s: float, outcome: object) -> None:
-        self._coming.discard(name)
+    def _on_creation_finished(self, name: str, retry_after_s: float, outcome: object) -> None:
+        self._creating.discard(name)
         if isinstance(outcome, Failure):
             outcome.trap(NebulaError)
             if self._cluster.topic(name) is None:  # otherwise another request created it first
-                self._refuse(name, patience_s, outcome.getErrorMessage())
+                self._refuse(name, retry_after_s, outcome.getErrorMessage())
 
-    def _refuse(self, name: str, patience_s: float, why: str) -> None:
+    def _refuse(self, name: str, retry_after_s: float, why: str) -> None:
         if len(self._refused) < MAX_CACHED_REFUSALS:
-            self._refused[name] = self._reactor.seconds() + patience_s, why
+            self._refused[name] = self._reactor.seconds() + retry_after_s, why

@@ -92,7 +92,7 @@ class ClusterApi:
             code = 0 if all(SOFTWARE.fullmatch(n) for n in names) else errors.INVALID_REQUEST
             caller.connection.software = names[0]
         if version >= 5:
-            code = code or self._misrouted(body.get("cluster_id"), body.get("node_id", -1))
+            code = code or self._routing_error(body.get("cluster_id"), body.get("node_id", -1))
         if code:
             return {"error_code": code, "api_keys": []}
         return {
@@ -103,7 +103,7 @@ class ClusterApi:
             **self._features(version),
         }
 
-    def _misrouted(self, cluster_id: str | None, node_id: int) -> int:
+    def _routing_error(self, cluster_id: str | None, node_id: int) -> int:
         """The error code for a client that meant to reach another cluster or node (KIP-1242), or 0.
 
         An ID that this node does not know yet is not compared, because the client may be right.
@@ -176,7 +176,7 @@ class ClusterApi:
             return error_fields(refused)
         return {"error_code": 0, "error_message": ""}
 
-    def _finalized(self) -> dict[str, int]:
+    def _finalized_features(self) -> dict[str, int]:
         known = {name: level for name, (level, since) in KAFKA_FEATURES.items() if self.cluster.finalized(since)}
         return {LEVEL: self.cluster.state.level, **known}
 
@@ -191,7 +191,7 @@ class ClusterApi:
             ],
             "finalized_features": [
                 {"name": name, "min_version_level": level, "max_version_level": level}
-                for name, level in self._finalized().items()
+                for name, level in self._finalized_features().items()
             ],
             "finalized_features_epoch": controller.applied,
         }
@@ -224,7 +224,9 @@ class ClusterApi:
         if not low <= level <= high:
             return f"{text} This cluster only supports versions {low}-{high}"
         return (
-            None if name in self._finalized() else f"{text} It requires the cluster's next level. Run: nebula upgrade"
+            None
+            if name in self._finalized_features()
+            else f"{text} It requires the cluster's next level. Run: nebula upgrade"
         )
 
 
@@ -299,15 +301,15 @@ class QuorumApi:
         }
 
     def _replica(self, replica: Replica, voter: Voter) -> dict[str, Any]:
-        heard = int((time.time() - (replica.members.silence_s(voter) or 0.0)) * 1000)
+        last_contact_ms = int((time.time() - (replica.members.silence_s(voter) or 0.0)) * 1000)
         end = replica.end if voter == self.cluster.me else replica.members.progress(voter)
         caught_up = voter == self.cluster.me or (self.peers.connected(voter) and replica.members.has_caught_up(voter))
         return {
             "replica_id": self.cluster.node_id(voter.node),
             "replica_directory_id": voter.incarnation,
             "log_end_offset": end.offset,
-            "last_fetch_timestamp": heard,
-            "last_caught_up_timestamp": heard if caught_up else -1,
+            "last_fetch_timestamp": last_contact_ms,
+            "last_caught_up_timestamp": last_contact_ms if caught_up else -1,
         }
 
     def _nodes(self, members: set[int]) -> list[bodies.DescribeQuorumResponseNodes]:

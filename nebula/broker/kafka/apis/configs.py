@@ -216,7 +216,7 @@ class ConfigApi:
             self._check_me(name)
             return self._broker_configs(name)
         if kind != GROUP:
-            raise _unsupported(kind)
+            raise _unsupported_error(kind)
         try:
             return self._group_configs(name) + (self._portrait(name) if not keys or PORTRAIT.name in keys else [])
         except GroupError as refused:
@@ -233,10 +233,10 @@ class ConfigApi:
 
     def _group_configs(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """A group's configs, including defaults. The group need not exist."""
-        cluster, mine = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
-        effective, usual, rows = in_effect(mine, cluster), usual_configs(self.settings), []
+        cluster, own_configs = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
+        effective, usual, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
         for key, definition in sorted(GROUPS.items()):
-            chain = [_link(key, effective[key], SOURCE_GROUP)] if key in mine else []
+            chain = [_link(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
             if key in (inherited := in_effect({}, cluster)):
                 chain.append(_link(cluster_name(key), inherited[key], SOURCE_CLUSTER))
             rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
@@ -259,11 +259,11 @@ class ConfigApi:
         cluster = state.cluster_configs
         if not name:
             return [_row(CLUSTER[key], [_link(key, value, SOURCE_CLUSTER)]) for key, value in sorted(cluster.items())]
-        mine = state.broker_configs.get(name, {})
+        own_configs = state.broker_configs.get(name, {})
         rows = []
         for definition in CLUSTER.values():
             key = definition.name
-            chain = [_link(key, mine[key], SOURCE_BROKER)] if key in mine else []
+            chain = [_link(key, own_configs[key], SOURCE_BROKER)] if key in own_configs else []
             chain += [_link(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
             rows.append(_row(definition, [*chain, _link(key, definition.default, SOURCE_DEFAULT)]))
         rows += [_static_row(static) for static in self.static_configs()]
@@ -317,10 +317,10 @@ class ConfigApi:
                     _text(value, name),
                     given,
                 )
-        for known, kind, value, given in self._derived():
+        for known, kind, value, given in self._derived_configs():
             yield StaticConfig(_definition(known, kind, ""), value, given)
 
-    def _derived(self) -> Iterator[tuple[str, str, str, bool]]:
+    def _derived_configs(self) -> Iterator[tuple[str, str, str, bool]]:
         """Kafka settings whose values are fixed in Nebula or derived from other settings."""
         settings, me = self.settings, str(self.cluster.my_id)
         nodes = len(self.cluster.state.nodes)
@@ -366,7 +366,7 @@ class ConfigApi:
             if times[resource["resource_type"], resource["resource_name"]] > 1:
                 raise ConfigRefused("Each resource must appear at most once.")
             try:
-                edits = self._checked(resource, plan, caller)
+                edits = self._validated_commands(resource, plan, caller)
                 for edit in () if body["validate_only"] else edits:
                     result_or_raise(await self.cluster.submit(edit))
             except BadConfig as bad:  # Kafka reports an invalid broker config as an invalid request
@@ -375,7 +375,7 @@ class ConfigApi:
 
         return await self.ALTERED.each(body, alter)
 
-    def _checked(
+    def _validated_commands(
         self, resource: ConfigResource, plan: Callable[[Any, str, str], EditConfigs], caller: Caller
     ) -> list[EditConfigs]:
         """The commands for a resource. :raises NebulaError: its configs would not be valid then, or the caller may not
@@ -455,7 +455,7 @@ class ConfigApi:
             if not name:
                 raise ConfigRefused("Default group resources are not allowed.")
             return "group", state.group_configs.get(name, {}), GROUPS
-        raise _unsupported(kind)
+        raise _unsupported_error(kind)
 
     def list_config_resources(
         self, body: bodies.ListConfigResourcesRequest, version: int, caller: Caller
@@ -497,7 +497,7 @@ def _check_mirror_compaction(topic: Topic, after: Mapping[str, str]) -> None:
         )
 
 
-def _unsupported(kind: int) -> ConfigRefused:
+def _unsupported_error(kind: int) -> ConfigRefused:
     return ConfigRefused(f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip())
 
 

@@ -99,8 +99,8 @@ class FetchAttempts:
         steps = self._attempt()
         outcome = next(steps)
         if not isinstance(outcome, Deferred) and outcome[1]:
-            return self._checked(outcome[0])
-        poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._checked)
+            return self._confirm_if_needed(outcome[0])
+        poll = LongPoll(self._api.turns, self._caller.connection, self._again, self._confirm_if_needed)
         first = Deferred.fromCoroutine(self._first_in_turns(outcome, steps)) if isinstance(outcome, Deferred) else None
         return poll.wait([self._session], self._body["max_wait_ms"], first).addErrback(self._failed)
 
@@ -122,10 +122,16 @@ class FetchAttempts:
             outcome = next(steps)
         return outcome
 
-    def _checked(self, response: bodies.FetchResponse) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
-        return Deferred.fromCoroutine(self._confirmed(response)) if self._offset_errors else self._remember(response)
+    def _confirm_if_needed(
+        self, response: bodies.FetchResponse
+    ) -> bodies.FetchResponse | Deferred[bodies.FetchResponse]:
+        return (
+            Deferred.fromCoroutine(self._confirm_leadership(response))
+            if self._offset_errors
+            else self._remember(response)
+        )
 
-    async def _confirmed(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
+    async def _confirm_leadership(self, response: bodies.FetchResponse) -> bodies.FetchResponse:
         """Return the response once its errors are known not to come from a deposed leader."""
         await all_done(confirm_leadership(replica, row) for replica, row in self._offset_errors)
         return self._remember(response)

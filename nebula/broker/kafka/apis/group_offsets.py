@@ -94,16 +94,16 @@ class OffsetApi:
     ) -> bodies.OffsetCommitResponse:
         """Handle OffsetCommit. The response waits until a majority has the offsets."""
         if version < BY_ID:
-            return {"topics": await self._commit(body, version, await self._checked(body, caller))}
-        known, strange = self._named(body["topics"])
+            return {"topics": await self._commit(body, version, await self._validate_offsets(body, caller))}
+        known, unknown = self._resolve_topic_ids(body["topics"])
         body = {**body, "topics": known}
-        rows = await self._commit(body, version, await self._checked(body, caller))
+        rows = await self._commit(body, version, await self._validate_offsets(body, caller))
         return {
-            "topics": self._identified(rows)
-            + [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange]
+            "topics": self._with_topic_ids(rows)
+            + [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown]
         }
 
-    async def _checked(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
+    async def _validate_offsets(self, body: bodies.OffsetCommitRequest, caller: Caller) -> CheckedOffsets:
         """Validate and encode the offsets in slices, before the group checks them. Topics are given by name."""
         found, pace, now_ms = CheckedOffsets(refused_rows(body, 0)), TimedPace(self.turns), self.wall_ms()
         is_first_reset = self._is_first_reset(body)
@@ -174,9 +174,11 @@ class OffsetApi:
         """
         try:
             shard = self.groups.shard(body["group_id"], nameless=True)
-            group, member = _committing(shard, body, version, self.groups.now(), in_transaction=producer is not None)
+            group, member = _committing_group(
+                shard, body, version, self.groups.now(), in_transaction=producer is not None
+            )
         except GroupError as refused:
-            return self._refused(body, code_of(refused))
+            return self._error_rows(body, code_of(refused))
         if member is not None and isinstance(group, AssignedGroup):
             partitions = (
                 group.partition_of(row["name"], part["partition_index"])
@@ -184,7 +186,7 @@ class OffsetApi:
                 for part in row["partitions"]
             )
             if not all(may_commit(member, tp, body["generation_id_or_member_epoch"]) for tp in partitions):
-                return self._refused(body, _stale(version, in_transaction=producer is not None))
+                return self._error_rows(body, _stale(version, in_transaction=producer is not None))
         topics = checked.topics
         group.offsets.wanted |= checked.any_known
         if not checked.offsets:
@@ -201,7 +203,7 @@ class OffsetApi:
                 row["error_code"] = row["error_code"] or code_of(refused)
         return topics
 
-    def _refused(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitResponseTopics]:
+    def _error_rows(self, body: bodies.OffsetCommitRequest, code: int) -> list[bodies.OffsetCommitResponseTopics]:
         """Build rows with the error `code`. A nonexistent partition gets its own error instead, as in Kafka."""
         rows = refused_rows(body, code)
         for topic in rows:
@@ -224,14 +226,14 @@ class OffsetApi:
         stable = bool(body.get("require_stable"))
 
         async def fetch(group: Any) -> bodies.OffsetFetchResponseGroups:
-            asked, strange = group["topics"], list[Any]()
+            asked, unknown = group["topics"], list[Any]()
             if version >= BY_ID and asked is not None:
-                asked, strange = self._named(asked)
+                asked, unknown = self._resolve_topic_ids(asked)
             name = group["group_id"]
             try:
                 await self._confirm_topic_ids(name, asked)
-                shard = await self._confirmed(name, group.get("member_id"), group.get("member_epoch", -1))
-                if version < UNSTABLE_SINCE and self._unrestored(shard.groups.get(name), asked, caller):
+                shard = await self._confirmed_shard(name, group.get("member_id"), group.get("member_epoch", -1))
+                if version < UNSTABLE_SINCE and self._awaiting_restore(shard.groups.get(name), asked, caller):
                     raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS)
             except GroupError as refused:
                 # From version 2, Kafka sets the error only on the group. aiokafka (version 3) checks only the
@@ -239,7 +241,7 @@ class OffsetApi:
                 # coordinator.
                 code, failed_topics = refused.kafka_code, asked if asked is not None and version < 8 else ()
                 why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
-                topics = [_fetched(topic["name"], topic["partition_indexes"], {}, why) for topic in failed_topics]
+                topics = [_fetched_rows(topic["name"], topic["partition_indexes"], {}, why) for topic in failed_topics]
                 return {"group_id": name, "error_code": code, "topics": topics}
             if (
                 asked is None
@@ -253,14 +255,14 @@ class OffsetApi:
             if asked is None and caller.connection.software == "nebula" and name in shard.groups:
                 self._add_origins(shard.groups[name], topics)
             if version >= BY_ID:
-                topics = self._identified(topics) + [_unknown_offsets(topic) for topic in strange]
+                topics = self._with_topic_ids(topics) + [_unknown_offsets(topic) for topic in unknown]
             return {"group_id": name, "error_code": 0, "topics": topics}
 
         if version < 8:
             return await fetch(body)
         return {"groups": await each_row(body["groups"], fetch, echoing_row("group_id", topics=[]))}
 
-    async def _confirmed(self, name: str, member_id: str | None, epoch: int) -> GroupShard:
+    async def _confirmed_shard(self, name: str, member_id: str | None, epoch: int) -> GroupShard:
         """Return a group's shard once this node's leadership is confirmed. :raises GroupError: it is not, or this
         member may not read.
         """
@@ -307,20 +309,20 @@ class OffsetApi:
         if asked is None:
             topics = groupby(sorted(meant), itemgetter(0))
             return [
-                _fetched(name, [p for _t, p in same], meant, 0, unstable)
+                _fetched_rows(name, [p for _t, p in same], meant, 0, unstable)
                 for name, same in topics
                 if self._seen(caller, name)
             ]
-        if unrestored := self._unrestored(group, asked, caller):
+        if unrestored := self._awaiting_restore(group, asked, caller):
             unstable = unrestored.union(tp for tp in _partitions(asked, offsets) if tp in unstable)
         rows = []
         for topic in asked:
             seen = self._seen(caller, topic["name"])
             code = 0 if seen else errors.TOPIC_AUTHORIZATION_FAILED
-            rows.append(_fetched(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
+            rows.append(_fetched_rows(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
         return rows
 
-    def _unrestored(
+    def _awaiting_restore(
         self, group: AnyGroup | None, asked: Sequence[bodies.OffsetFetchRequestTopics] | None, caller: Caller
     ) -> set[tuple[str, int]]:
         """The requested partitions for which a restore may still set the group's offset. Without one, a consumer would
@@ -374,19 +376,19 @@ class OffsetApi:
             return refused(code_of(error))
         return {"error_code": 0, "topics": topics}
 
-    def _named(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
+    def _resolve_topic_ids(self, topics: list[OffsetsOfTopics]) -> tuple[list[OffsetsOfTopics], list[OffsetsOfTopics]]:
         """Split topics given by ID into the existing ones, with their names added, and the unknown ones."""
         known: list[OffsetsOfTopics] = []
-        strange: list[OffsetsOfTopics] = []
+        unknown: list[OffsetsOfTopics] = []
         for wanted in topics:
             topic = self.cluster.topic(None, wanted["topic_id"])
             if topic is None:
-                strange.append(wanted)
+                unknown.append(wanted)
             else:
                 known.append({**wanted, "name": topic.name})
-        return known, strange
+        return known, unknown
 
-    def _identified(self, topics: list[Answered]) -> list[Answered]:
+    def _with_topic_ids(self, topics: list[Answered]) -> list[Answered]:
         """Rows with the ids of their topics; a topic deleted meanwhile has none and is left out."""
         rows: list[Answered] = []
         for row in topics:
@@ -404,13 +406,13 @@ class OffsetApi:
         topics = cast("list[bodies.OffsetCommitRequestTopics]", body["topics"])
         if version < TXN_BY_ID:
             return {"topics": await self._commit_in_transaction(body, topics, version, caller)}
-        known, strange = self._named(topics)
+        known, unknown = self._resolve_topic_ids(topics)
         rows = await self._commit_in_transaction(body, known, version, caller)
         for row, topic in zip(
             rows, known, strict=True
         ):  # the producer waits for every row, even of a topic deleted meanwhile
             row["topic_id"] = topic["topic_id"]
-        return {"topics": [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in strange] + rows}
+        return {"topics": [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown] + rows}
 
     async def _commit_in_transaction(
         self,
@@ -429,11 +431,11 @@ class OffsetApi:
             "group_instance_id": body.get("group_instance_id"),
             "topics": topics,
         }
-        rows = self._refused(named, 0)
+        rows = self._error_rows(named, 0)
         if all(row["error_code"] for topic in rows for row in topic["partitions"]):
             return rows  # nothing joins the transaction
         # Nothing may yield between the coordinator's consent and the append.
-        checked = await self._checked(named, caller)
+        checked = await self._validate_offsets(named, caller)
         try:
             shard = self.groups.shard(name)
             tp = TopicPartition(GROUPS_TOPIC, shard.index)
@@ -444,11 +446,11 @@ class OffsetApi:
             code = code_of(refused)
             if code == errors.PRODUCER_FENCED:  # clients do not expect this code from this API
                 code = errors.INVALID_PRODUCER_EPOCH
-            return self._refused(named, known_code("TxnOffsetCommit", version, code))
+            return self._error_rows(named, known_code("TxnOffsetCommit", version, code))
         return await self._commit(named, BY_ID if version >= TXN_BY_ID else BEFORE_IDS, checked, producer)
 
 
-def _committing(
+def _committing_group(
     shard: GroupShard, body: bodies.OffsetCommitRequest, version: int, now: float, *, in_transaction: bool
 ) -> tuple[AnyGroup, AssignedMember[Any] | None]:
     """Return the group of an offset commit, and its member if the group has server-side assignment. Only a non-member
@@ -496,7 +498,7 @@ def _partitions(
     return committed if asked is None else [(row["name"], index) for row in asked for index in row["partition_indexes"]]
 
 
-def _fetched(
+def _fetched_rows(
     name: str,
     indexes: list[int],
     offsets: dict[tuple[str, int], Committed],

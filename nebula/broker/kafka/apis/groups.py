@@ -164,7 +164,7 @@ class GroupApi:
         self, body: bodies.DescribeGroupsRequest, version: int, caller: Caller
     ) -> bodies.DescribeGroupsResponse:
         """Handle DescribeGroups. An unknown group is reported as Dead, from version 6 with an error (KIP-1043)."""
-        rows = [self._described(name, version) for name in body["groups"]]
+        rows = [self._description_row(name, version) for name in body["groups"]]
         for row in rows:
             asked = body.get("include_authorized_operations") and not row["error_code"]
             row["authorized_operations"] = (
@@ -172,7 +172,7 @@ class GroupApi:
             )
         return {"groups": rows}
 
-    def _described(self, name: str, version: int) -> bodies.DescribeGroupsResponseGroups:
+    def _description_row(self, name: str, version: int) -> bodies.DescribeGroupsResponseGroups:
         row: bodies.DescribeGroupsResponseGroups = {
             "error_code": 0,
             "error_message": None,

@@ -245,12 +245,12 @@ class LogApi:
         async for tp, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
             if (wanted is None or tp in wanted) and not replica.stopped:
                 topics.setdefault(tp.topic, []).append(_replica(tp.partition, replica))
-        room = shutil.disk_usage(self.settings.data_dir)
+        usage = shutil.disk_usage(self.settings.data_dir)
         found: bodies.DescribeLogDirsResponseResults = {
             "error_code": 0,
             "log_dir": self._directory(),
-            "total_bytes": room.total,
-            "usable_bytes": room.free,
+            "total_bytes": usage.total,
+            "usable_bytes": usage.free,
             "is_cordoned": False,
             "topics": [{"name": name, "partitions": parts} for name, parts in sorted(topics.items())],
         }

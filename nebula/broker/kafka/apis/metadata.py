@@ -56,7 +56,7 @@ class _MetadataResponse:
         self._topic_metadata = api.topic_metadata
         self._pace = Pace(api.turns)
         asked = body.get("include_topic_authorized_operations"), body.get("include_cluster_authorized_operations")
-        self._version, self._tell_operations = version, bool(asked[0])
+        self._version, self._includes_operations = version, bool(asked[0])
         self._cluster = api.authorizer.allowed(caller, Resource.CLUSTER) if asked[1] else NOT_ASKED
         self._number = self._size = 0
         self._data: list[Buffer] = []
@@ -70,7 +70,7 @@ class _MetadataResponse:
         cluster = self._api.cluster
         await self._known()
         if not cluster.caught_up:
-            return self._nothing()
+            return self._response_without_metadata()
         for name in sorted(cluster.state.topics.topics):
             topic = cluster.topic(name)
             if topic is not None and _is_listed(topic, self._caller) and self._may(Operation.DESCRIBE, name):
@@ -86,7 +86,7 @@ class _MetadataResponse:
         refused = await self._refused(wants)
         seen = [want for want in wants if want not in refused]
         creating = await self._create(seen)
-        await self._settled(seen, creating)
+        await self._wait_for_pending(seen, creating)
         for name, topic_id in wants:
             topic = self._api.cluster.topic(name, topic_id)
             if topic is not None and (name, topic_id) not in refused:
@@ -99,10 +99,10 @@ class _MetadataResponse:
                 row["topic_authorized_operations"] = self._operations(name or "")
             self._put(wire.encode_rows(METADATA, self._version, "topics", [row]).data)
             await self._spend(PARTITION)
-        self._send_away_if_isolated(wants)
+        self._refuse_if_isolated(wants)
         return self._whole()
 
-    def _send_away_if_isolated(self, wants: list[WantedTopic]) -> None:
+    def _refuse_if_isolated(self, wants: list[WantedTopic]) -> None:
         """Clients keep asking a broker that responds, although the other nodes may know the topics and
         leaders that it lacks."""
         cluster = self._api.cluster
@@ -121,7 +121,7 @@ class _MetadataResponse:
         return self._api.authorizer.may(self._caller, operation, Resource.TOPIC, name)
 
     def _operations(self, name: str) -> int:
-        if not self._tell_operations:
+        if not self._includes_operations:
             return NOT_ASKED
         return self._api.authorizer.allowed(self._caller, Resource.TOPIC, name)
 
@@ -181,7 +181,7 @@ class _MetadataResponse:
             raise CloseConnection
         self._data += data
 
-    def _nothing(self) -> bodies.MetadataResponse | None:
+    def _response_without_metadata(self) -> bodies.MetadataResponse | None:
         """The response of a node that has no cluster metadata yet. A Kafka broker would not be listening yet, so most
         clients are disconnected instead, and retry here or on another node.
         """
@@ -197,7 +197,7 @@ class _MetadataResponse:
     def _whole(self) -> bodies.MetadataResponse | None:
         nodes = self._api.partitions.brokers(self._caller)
         if not nodes and not self._asks_why:
-            return self._nothing()
+            return self._response_without_metadata()
         topics: Any = wire.Encoded(self._number, self._data)  # stands for the list of them
         return {
             "brokers": nodes,
@@ -237,39 +237,41 @@ class _MetadataResponse:
             await self._spend(PARTITION)
         return creating
 
-    async def _settled(self, wants: list[WantedTopic], creating: bool) -> None:
+    async def _wait_for_pending(self, wants: list[WantedTopic], creating: bool) -> None:
         """Wait briefly for pending topic creations and elections that would improve the response."""
-        cluster, coming, unled = self._api.cluster, list[WantedTopic](), list[GroupID]()
+        cluster, being_created, leaderless = self._api.cluster, list[WantedTopic](), list[GroupID]()
         for want in wants:
             topic = cluster.topic(*want)
             if topic is not None:
-                unled += await self._unled(topic)
+                leaderless += await self._leaderless_groups(topic)
             elif want[0] in self._api.topics.creating:
-                coming.append(want)
+                being_created.append(want)
             await self._spend(FOUND)
 
         def settled() -> bool:
             """Checked whenever a leader changes. Stops at the first topic or partition that is not ready."""
-            while coming and ((topic := cluster.topic(*coming[-1])) or coming[-1][0] not in self._api.topics.creating):
-                unled.extend(info.group for info in (topic.partitions if topic is not None else ()))
-                coming.pop()
-            while unled and not (cluster.partition(unled[-1]) and cluster.unled_lately(unled[-1])):
-                unled.pop()
-            return not (coming or unled)
+            while being_created and (
+                (topic := cluster.topic(*being_created[-1])) or being_created[-1][0] not in self._api.topics.creating
+            ):
+                leaderless.extend(info.group for info in (topic.partitions if topic is not None else ()))
+                being_created.pop()
+            while leaderless and not (cluster.partition(leaderless[-1]) and cluster.unled_lately(leaderless[-1])):
+                leaderless.pop()
+            return not (being_created or leaderless)
 
-        if coming or unled:
+        if being_created or leaderless:
             await cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
             self._topic_metadata.fresh()
 
-    async def _unled(self, topic: Topic) -> list[GroupID]:
+    async def _leaderless_groups(self, topic: Topic) -> list[GroupID]:
         """The topic's leaderless partitions that may have a leader shortly."""
-        cluster, looked, found = self._api.cluster, self._topic_metadata.cached(topic), list[GroupID]()
-        if not looked.led:
+        cluster, cached_topic, found = self._api.cluster, self._topic_metadata.cached(topic), list[GroupID]()
+        if not cached_topic.led:
             for info in topic.partitions:
                 if cluster.live_leader(info.group)[0] is None:
                     found.append(info.group)
                 await self._spend(3 * FOUND)
-            looked.led = not found  # if a leader has changed meanwhile, the cache has forgotten `looked`
+            cached_topic.led = not found  # if a leader has changed meanwhile, the cache has forgotten `cached_topic`
         return [group async for group in self._pace.through(found, 3 * FOUND) if cluster.unled_lately(group)]
 
 
@@ -333,8 +335,8 @@ class MetadataApi:
         }
         if name is None:
             return {**row, "error_code": self.partitions.unknown(errors.UNKNOWN_TOPIC_ID)}
-        coming = name in self.topics.creating
-        return {**row, "error_code": errors.LEADER_NOT_AVAILABLE if coming else self.partitions.no_topic(name)}
+        being_created = name in self.topics.creating
+        return {**row, "error_code": errors.LEADER_NOT_AVAILABLE if being_created else self.partitions.no_topic(name)}
 
     async def describe_topic_partitions(
         self, body: bodies.DescribeTopicPartitionsRequest, version: int, caller: Caller
@@ -367,7 +369,7 @@ class MetadataApi:
                 continue
             begin = cursor["partition_index"] if cursor is not None and name == first else 0
             end = min(len(topic.partitions), begin + left)
-            partitions = [_elected(rows.partition(topic, index)) for index in range(begin, end)]
+            partitions = [_with_eligible_replicas(rows.partition(topic, index)) for index in range(begin, end)]
             head = rows.head(topic)
             topics.append({**head, "partitions": partitions, "topic_authorized_operations": may})  # type: ignore[typeddict-unknown-key]
             if end < len(topic.partitions) and begin < end:
@@ -417,7 +419,7 @@ def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsResponseTopics
     }
 
 
-def _elected(row: bodies.MetadataResponsePartitions) -> bodies.DescribeTopicPartitionsResponsePartitions:
+def _with_eligible_replicas(row: bodies.MetadataResponsePartitions) -> bodies.DescribeTopicPartitionsResponsePartitions:
     """Add KIP-966's lists of eligible replicas.
     They are empty, since Raft elects only voters that have all committed records."""
     return {**row, "eligible_leader_replicas": [], "last_known_elr": []}
@@ -534,10 +536,10 @@ class TopicMetadataCache(ClusterListener):
 
     def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
         """The topic's row, which may still be incomplete."""
-        looked = self.cached(topic)
-        row = looked.rows.get(form)
+        cached_topic = self.cached(topic)
+        row = cached_topic.rows.get(form)
         if row is None:
-            row = looked.rows[form] = CachedTopicRow()
+            row = cached_topic.rows[form] = CachedTopicRow()
         return row
 
     def go_on(self, row: CachedTopicRow, topic: Topic, form: MetadataForm, units: int) -> int:
@@ -550,8 +552,8 @@ class TopicMetadataCache(ClusterListener):
         return PARTITION * (1 + made)
 
     def _keep(self, topic: Topic, row: CachedTopicRow) -> None:
-        looked = self._topics.get(topic.name)
-        if looked is None or row not in looked.rows.values():
+        cached_topic = self._topics.get(topic.name)
+        if cached_topic is None or row not in cached_topic.rows.values():
             return  # forgotten meanwhile
         self._bytes += len(row.data)
         if self._bytes > MAX_KEPT:
@@ -570,7 +572,7 @@ class TopicRows:
         self.up = cluster.up()
         """The reachable nodes, with their current disks."""
         self.full = cluster.unwritable_disks()
-        self._here = replicas.by_name
+        self._local_replicas = replicas.by_name
 
     def head(self, topic: Topic) -> bodies.MetadataResponseTopics:
         """The topic's own fields."""
@@ -589,12 +591,12 @@ class TopicRows:
         info, ids, up = topic.partitions[index], self.ids, self.up
         leader, term = self._view.live_leader(info.group)
         replicas = [ids.get(name, -1) for name in info.listed]
-        here = self._here.get(TopicPartition(topic.name, index))
+        local_replica = self._local_replicas.get(TopicPartition(topic.name, index))
         late = self.full - {leader}
-        if here is None:
+        if local_replica is None:
             isr = [ids.get(name, -1) for name in info.replicas if name in up and name not in late]
         else:
-            voting = {voter.node for voter in here.members.voters if up.get(voter.node) == voter.incarnation}
+            voting = {voter.node for voter in local_replica.members.voters if up.get(voter.node) == voter.incarnation}
             isr = [ids.get(name, -1) for name in info.listed if name in voting - late]
         return {
             "error_code": 0 if leader else errors.LEADER_NOT_AVAILABLE,

@@ -454,8 +454,8 @@ class TransactionalBatches:
 
     async def obtain_permit(self, request: PermitRequest) -> bool:
         """Ask for the permit of a batch that the fast path holds, and return whether there is one now."""
-        name, asker = request.name.decode(errors="replace"), ProducerEpoch(request.producer_id, request.epoch)
-        return await self._coordinators.obtain_permit(request.group, name, asker, add=request.version >= ADDS_SINCE)
+        name, producer = request.name.decode(errors="replace"), ProducerEpoch(request.producer_id, request.epoch)
+        return await self._coordinators.obtain_permit(request.group, name, producer, add=request.version >= ADDS_SINCE)
 
     def take(
         self,
@@ -475,8 +475,8 @@ class TransactionalBatches:
             _try(append, refuse)
         else:
             self._waiting[key] = [(append, refuse)]
-            asker = ProducerEpoch(header.producer_id, header.producer_epoch)
-            asked = self._coordinators.admit(replica, tp, name, asker, add=version >= ADDS_SINCE)
+            producer = ProducerEpoch(header.producer_id, header.producer_epoch)
+            asked = self._coordinators.admit(replica, tp, name, producer, add=version >= ADDS_SINCE)
             Deferred.fromCoroutine(self._admit(key, asked, version))
 
     async def _admit(self, key: tuple[GroupID, int], asked: Awaitable[None], version: int) -> None:

@@ -148,7 +148,7 @@ class TopicApi:
             name, topic_id = (row, NO_ID) if isinstance(row, str) else (row["name"], row["topic_id"] or NO_ID)
             if name and target_of(name) and not (self.cluster.topic(name) or self.cluster.topic(target_of(name))):
                 return {"name": name}  # programs for 0.4.0 delete the schedule topic after its target
-            topic = self._deleted(name, topic_id)
+            topic = self._topic_to_delete(name, topic_id)
             self.quotas.change(caller, "DeleteTopics", version, len(topic.partitions))
             if (schedules := self.cluster.state.topics.schedules_of(topic.name)) is not None:
                 await self._delete(schedules)  # first, so that a retry finds the topic. It may have just been deleted
@@ -161,7 +161,7 @@ class TopicApi:
         term = max(self.cluster.leader(info.group)[1] for info in topic.partitions)
         return self.cluster.submit(DeleteTopic(topic.name, topic.topic_id, term))
 
-    def _deleted(self, name: str | None, topic_id: bytes) -> Topic:
+    def _topic_to_delete(self, name: str | None, topic_id: bytes) -> Topic:
         """Find the topic to delete. The controller decides whether it still exists, since this node may lag.
 
         :raises CallRefused: the request is invalid, or the topic does not exist.
@@ -374,7 +374,7 @@ class PlacementApi:
         return info.group
 
     def _is_elected(self, group: GroupID) -> bool:
-        return self.cluster.live_leader(group)[0] == self._preferred(group)
+        return self.cluster.live_leader(group)[0] == self._preferred_leader(group)
 
     async def _ask_leaders(self, groups: Iterable[GroupID]) -> None:
         """Ask each leader to transfer leadership. One that does not respond stays the leader."""
@@ -385,7 +385,7 @@ class PlacementApi:
         asked = [ask(leader, elect_preferred_leaders, led) for leader, led in by_leader.items() if leader is not None]
         await DeferredList(asked, consumeErrors=True)
 
-    def _preferred(self, group: GroupID) -> NodeName | None:
+    def _preferred_leader(self, group: GroupID) -> NodeName | None:
         """The node that should lead `group`; None if the group is gone."""
         info = self.cluster.partition(group)
         return info.goal[0] if info is not None else None
@@ -393,7 +393,7 @@ class PlacementApi:
     def hand_over(self, groups: list[GroupID]) -> None:
         """As the leader of these groups: transfer them to their preferred replicas, where those vote."""
         for group in groups:
-            replica, name = self.replicas.groups.get(group), self._preferred(group)
+            replica, name = self.replicas.groups.get(group), self._preferred_leader(group)
             if replica is not None and replica.leads and name is not None:
                 target = next((voter for voter in replica.members.voters if voter.node == name), None)
                 if target is not None and target != self.cluster.me:

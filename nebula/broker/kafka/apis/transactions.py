@@ -71,9 +71,9 @@ class TransactionApi:
         """
         name = body["transactional_id"]
         given = ProducerEpoch(body.get("producer_id", -1), body.get("producer_epoch", -1))
-        nobody: bodies.InitProducerIdResponse = {"producer_id": -1, "producer_epoch": -1}
+        no_producer: bodies.InitProducerIdResponse = {"producer_id": -1, "producer_epoch": -1}
         if (given.producer_id == -1) != (given.epoch == -1):
-            return {**nobody, "error_code": errors.INVALID_REQUEST}
+            return {**no_producer, "error_code": errors.INVALID_REQUEST}
         try:
             if name is None:
                 return {"error_code": 0, "producer_id": await self.producer_ids.take(), "producer_epoch": 0}
@@ -84,7 +84,7 @@ class TransactionApi:
             # For COORDINATOR_NOT_AVAILABLE clients look for the coordinator of their transactional id;
             # kafka-python does so forever if it has none.
             code = errors.COORDINATOR_LOAD_IN_PROGRESS if name is None else _code(refused, version >= 4)
-            return {**nobody, "error_code": code}
+            return {**no_producer, "error_code": code}
         return {"error_code": 0, "producer_id": row.producer_id, "producer_epoch": row.epoch}
 
     async def add_partitions_to_txn(
@@ -94,19 +94,19 @@ class TransactionApi:
         several transactions.
         """
         if version < MANY_SINCE:
-            asker = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
+            producer = ProducerEpoch(body["v3_and_below_producer_id"], body["v3_and_below_producer_epoch"])
             name, topics = body["v3_and_below_transactional_id"], body["v3_and_below_topics"]
-            rows = await self._added(name, asker, topics, version)
+            rows = await self._add_to_transaction(name, producer, topics, version)
             return {"results_by_topic_v3_and_below": rows}
         responses: list[bodies.AddPartitionsToTxnResponseResultsByTransaction] = []
         for one in body["transactions"]:
-            name, asker = one["transactional_id"], ProducerEpoch(one["producer_id"], one["producer_epoch"])
-            rows = await self._added(name, asker, one["topics"], version, verify=one["verify_only"])
+            name, producer = one["transactional_id"], ProducerEpoch(one["producer_id"], one["producer_epoch"])
+            rows = await self._add_to_transaction(name, producer, one["topics"], version, verify=one["verify_only"])
             responses.append({"transactional_id": name, "topic_results": rows})
         return {"error_code": 0, "results_by_transaction": responses}
 
-    async def _added(
-        self, name: str, asker: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
+    async def _add_to_transaction(
+        self, name: str, producer: ProducerEpoch, topics: AddedTopics, version: int, *, verify: bool = False
     ) -> list[ResultRow]:
         """Add the partitions and return the response rows. If one does not exist, none is added, as in Kafka."""
         partitions = [(topic["name"], index) for topic in topics for index in topic["partitions"]]
@@ -119,9 +119,9 @@ class TransactionApi:
         else:
             try:
                 if verify:
-                    await self.transactions.verify(name, asker, partitions)
+                    await self.transactions.verify(name, producer, partitions)
                 else:
-                    await self.transactions.add(name, asker, partitions)
+                    await self.transactions.add(name, producer, partitions)
             except NebulaError as refused:
                 codes = dict.fromkeys(partitions, _code(refused, version >= FENCED_SINCE))
 
@@ -150,11 +150,11 @@ class TransactionApi:
         if self.groups.locate(body["group_id"]) is None:
             await self.topics.ensure(GROUPS_TOPIC)
         location = self.groups.locate(body["group_id"])
-        asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        producer = ProducerEpoch(body["producer_id"], body["producer_epoch"])
         code = errors.COORDINATOR_NOT_AVAILABLE
         if location is not None:
             try:
-                await self.transactions.add(body["transactional_id"], asker, [(GROUPS_TOPIC, location[0])])
+                await self.transactions.add(body["transactional_id"], producer, [(GROUPS_TOPIC, location[0])])
                 code = 0
             except NebulaError as refused:
                 code = _code(refused, version >= FENCED_SINCE)
@@ -162,10 +162,10 @@ class TransactionApi:
 
     async def end_txn(self, body: bodies.EndTxnRequest, version: int, caller: Caller) -> bodies.EndTxnResponse:
         """Handle EndTxn. The response is sent once the outcome is decided; the markers are written afterwards."""
-        asker = ProducerEpoch(body["producer_id"], body["producer_epoch"])
+        producer = ProducerEpoch(body["producer_id"], body["producer_epoch"])
         try:
             row = await self.transactions.end(
-                body["transactional_id"], asker, body["committed"], version >= NEXT_EPOCH_SINCE
+                body["transactional_id"], producer, body["committed"], version >= NEXT_EPOCH_SINCE
             )
         except NebulaError as refused:
             return {"error_code": _code(refused, version >= FENCED_SINCE)}
@@ -177,7 +177,7 @@ class TransactionApi:
     ) -> bodies.DescribeTransactionsResponse:
         """DescribeTransactions: the transactional ids that are asked for, as far as this node coordinates them."""
         return {
-            "transaction_states": [self._described(name, caller) for name in body["transactional_ids"]],
+            "transaction_states": [self._description_row(name, caller) for name in body["transactional_ids"]],
         }
 
     def _hides_some(self, caller: Caller) -> bool:
@@ -186,7 +186,7 @@ class TransactionApi:
         names = (rule.name for rule in self.authorizer.fresh().rules if rule.resource is kind and not rule.allow)
         return not all(self.authorizer.may(caller, Operation.DESCRIBE, kind, name) for name in names)
 
-    def _described(self, name: str, caller: Caller) -> bodies.DescribeTransactionsResponseTransactionStates:
+    def _description_row(self, name: str, caller: Caller) -> bodies.DescribeTransactionsResponseTransactionStates:
         if name == "*" and self._hides_some(caller):  # the Python client asks so before it calls a transaction hanging
             return {"transactional_id": name, "error_code": errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
         try:
@@ -216,18 +216,18 @@ class TransactionApi:
     ) -> bodies.ListTransactionsResponse:
         """Handle ListTransactions for the transactional IDs that this node coordinates.
         Unknown state filters are reported."""
-        strange = [state for state in body["state_filters"] if state not in LABELS]
+        unknown = [state for state in body["state_filters"] if state not in LABELS]
         if self.transactions.loading:
             return {
                 "error_code": errors.COORDINATOR_LOAD_IN_PROGRESS,
-                "unknown_state_filters": strange,
+                "unknown_state_filters": unknown,
                 "transaction_states": [],
             }
-        chosen, pattern = dict(self._chosen(body)), body.get("transactional_id_pattern")
+        chosen, pattern = dict(self._filter_transactions(body)), body.get("transactional_id_pattern")
         try:
             names = compile_pattern(pattern)(list(chosen)) if pattern else chosen
         except GroupError as wrong:
-            return {"error_code": wrong.kafka_code, "unknown_state_filters": strange, "transaction_states": []}
+            return {"error_code": wrong.kafka_code, "unknown_state_filters": unknown, "transaction_states": []}
         rows: list[bodies.ListTransactionsResponseTransactionStates] = [
             {
                 "transactional_id": name,
@@ -237,19 +237,19 @@ class TransactionApi:
             for name in names
             if name in chosen
         ]
-        return {"error_code": 0, "unknown_state_filters": strange, "transaction_states": rows}
+        return {"error_code": 0, "unknown_state_filters": unknown, "transaction_states": rows}
 
-    def _chosen(self, body: bodies.ListTransactionsRequest) -> Iterable[tuple[str, Transaction]]:
+    def _filter_transactions(self, body: bodies.ListTransactionsRequest) -> Iterable[tuple[str, Transaction]]:
         states = {LABELS.get(state) for state in body["state_filters"]}
         producers, longer_ms = set(body["producer_id_filters"]), body.get("duration_filter", -1)
         now_ms = self.wall_ms()
         for shard in self.transactions.shards():
             for name, row in shard.rows.items():
-                lasts = row.status is TransactionStatus.ONGOING or row.status.ending
+                is_open = row.status is TransactionStatus.ONGOING or row.status.ending
                 if (
                     (not states or row.status in states)
                     and (not producers or row.producer_id in producers)
-                    and (longer_ms < 0 or (lasts and now_ms - row.started_ms > longer_ms))
+                    and (longer_ms < 0 or (is_open and now_ms - row.started_ms > longer_ms))
                 ):
                     yield name, row
 

@@ -112,12 +112,12 @@ class UserApi:
             raise CallRefused(errors.UNSUPPORTED_SASL_MECHANISM, f"Supported mechanisms: {', '.join(HASHES)}.")
         if len(set(mechanisms)) < len(mechanisms):
             raise CallRefused(errors.DUPLICATE_RESOURCE, "One request can change a user's credential only once.")
-        mine = self.cluster.state.access.users.credentials.get(user, {})
+        user_credentials = self.cluster.state.access.users.credentials.get(user, {})
         commands: list[UserCommand] = []
         for mechanism, row in zip(mechanisms, rows, strict=True):
             if "salt" in row:
                 commands.append(_credential(user, mechanism, row))
-            elif mechanism in mine:
+            elif mechanism in user_credentials:
                 commands.append(DropCredential(user, mechanism))
             else:
                 raise CallRefused(errors.RESOURCE_NOT_FOUND, f"{user!r} has no password for {mechanism}.")
@@ -147,14 +147,14 @@ class UserApi:
 def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentialsRequestUpsertions) -> SetCredential:
     """Build the command that sets a credential. :raises CallRefused: the credential would be unusable or weak."""
     salt, iterations = bytes(row["salt"]), row["iterations"]
-    if wrong := user_name_error(user):
-        raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
+    if problem := user_name_error(user):
+        raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, problem)
     if not ITERATIONS <= iterations <= MAX_ITERATIONS:
-        wrong = f"The iteration count must be between {ITERATIONS} and {MAX_ITERATIONS}, not {iterations}."
+        problem = f"The iteration count must be between {ITERATIONS} and {MAX_ITERATIONS}, not {iterations}."
     elif not salt or not row["salted_password"]:
-        wrong = "A credential requires a salt and a salted password."
-    if wrong:
-        raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, wrong)
+        problem = "A credential requires a salt and a salted password."
+    if problem:
+        raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, problem)
     made = derive_keys(mechanism, bytes(row["salted_password"]))
     return SetCredential(user, mechanism, iterations, salt.hex(), made.stored.hex(), made.server.hex())
 
@@ -238,15 +238,17 @@ class TokenApi:
         self, body: bodies.RenewDelegationTokenRequest, version: int, caller: Caller
     ) -> Any:
         period = body["renew_period_ms"]
-        return await self._ended(bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller)
+        return await self._set_token_expiry(
+            bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller
+        )
 
     async def expire_delegation_token(
         self, body: bodies.ExpireDelegationTokenRequest, version: int, caller: Caller
     ) -> Any:
         """Handle ExpireDelegationToken. A negative period expires the token immediately."""
-        return await self._ended(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
+        return await self._set_token_expiry(bytes(body["hmac"]), body["expiry_time_period_ms"], caller)
 
-    async def _ended(self, password: bytes, period_ms: int, caller: Caller) -> Any:
+    async def _set_token_expiry(self, password: bytes, period_ms: int, caller: Caller) -> Any:
         """Make a token expire after `period_ms`. The response includes its ID only for the audit log."""
         token, now = None, self.wall_ms()
         try:
@@ -278,8 +280,8 @@ class TokenApi:
         wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
         # Most callers lack this permission entirely, which saves a check per token.
         sees_others = any(
-            self.authorizer.somewhere(caller, deed, kind)
-            for deed, kind in (
+            self.authorizer.somewhere(caller, action, kind)
+            for action, kind in (
                 (Operation.DESCRIBE, Resource.DELEGATION_TOKEN),
                 (Operation.DESCRIBE_TOKENS, Resource.USER),
             )

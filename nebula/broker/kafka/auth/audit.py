@@ -58,27 +58,27 @@ class Audit:
         """
         self._node = node
         self._seconds = seconds
-        self._write = self._chosen(destination)
+        self._write = self._writer_for(destination)
         self._until = 0.0
         self._counts: Counter[str] = Counter()
         """Lines of each kind in this period, also those that were left out."""
         self._logged_at: dict[tuple[str, ...], float] = {}
         """When each authentication or denial was last logged."""
 
-    def login(self, who: Actor, mechanism: str, refused: str = "") -> None:
+    def login(self, actor: Actor, mechanism: str, refused: str = "") -> None:
         """Log an authentication attempt. On failure, `refused` is the reason and `who.principal` the claimed name."""
-        self._once("login", who, mechanism, (), refused)
+        self._once("login", actor, mechanism, (), refused)
 
-    def denied(self, who: Actor, operation: str, resource: str) -> None:
+    def denied(self, actor: Actor, operation: str, resource: str) -> None:
         """Log a denied operation: ``denied(caller, "Write", "Topic:orders")``."""
-        self._once("denied", who, operation, (resource,), "no right")
+        self._once("denied", actor, operation, (resource,), "no right")
 
-    def changed(self, who: Actor, what: str, names: Iterable[str], refused: str = "") -> None:
+    def changed(self, actor: Actor, what: str, names: Iterable[str], refused: str = "") -> None:
         """Log a change to topics, configs, ACLs, users or similar: ``changed(caller, "CreateTopics", ["orders"])``.
 
         `refused` is the reason if the change failed.
         """
-        self._write_event("changed", who, what, tuple(names), refused)
+        self._write_event("changed", actor, what, tuple(names), refused)
 
     def tick(self) -> None:
         """Log how many lines were omitted in the period that has ended. Called about once a second."""
@@ -88,16 +88,16 @@ class Audit:
                     self._write({**self._row("left out"), "what": event, "count": count - LINES})
             self._counts.clear()
 
-    def _once(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
-        now, key = self._seconds(), (event, who.principal, who.host, what, refused, *names)
+    def _once(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
+        now, key = self._seconds(), (event, actor.principal, actor.host, what, refused, *names)
         if now - self._logged_at.get(key, -REPEATED_S) < REPEATED_S:
             return
         if len(self._logged_at) >= MAX_RECENT_EVENTS:
             self._logged_at.clear()
         self._logged_at[key] = now
-        self._write_event(event, who, what, names, refused)
+        self._write_event(event, actor, what, names, refused)
 
-    def _write_event(self, event: str, who: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
+    def _write_event(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         self.tick()
         if not self._counts:
             self._until = self._seconds() + PERIOD_S
@@ -105,7 +105,12 @@ class Audit:
         self._counts[kind] += 1
         if self._counts[kind] > LINES:
             return
-        row = {**self._row(event), "who": _cut(who.principal), "from": _cut(who.host.lstrip("/")), "what": _cut(what)}
+        row = {
+            **self._row(event),
+            "who": _cut(actor.principal),
+            "from": _cut(actor.host.lstrip("/")),
+            "what": _cut(what),
+        }
         if names:
             row["names"] = [_cut(name) for name in names[:NAMES]]
         if len(names) > NAMES:
@@ -119,7 +124,7 @@ class Audit:
         at = datetime.fromtimestamp(time(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
         return {"ts": at, "node": self._node, "event": event}
 
-    def _chosen(self, destination: str) -> Callable[[dict[str, Any]], None]:
+    def _writer_for(self, destination: str) -> Callable[[dict[str, Any]], None]:
         if destination == "off":
             return lambda _row: None
         if destination == "log":
@@ -131,8 +136,8 @@ class Audit:
         return lambda row: file.emit(logging.makeLogRecord({"msg": json.dumps(row)}))
 
     def _to_log(self, row: dict[str, Any]) -> None:
-        said = " ".join(f"{name}={json.dumps(value)}" for name, value in row.items() if name not in ("ts", "node"))
-        self.log.info("audit: {said}", said=said, audit=row)
+        details = " ".join(f"{name}={json.dumps(value)}" for name, value in row.items() if name not in ("ts", "node"))
+        self.log.info("audit: {said}", said=details, audit=row)
 
     def _lost(self, error: BaseException | None) -> None:
         self.warnings.warn(self.log, "audit", "the audit log cannot be written: {error}", error=error)

@@ -88,7 +88,7 @@ class Authenticator(ClusterListener):
         self._verifier = self._bearers(fetches)
         self._rules = parse_rules(self._settings.certificate_users)
         self.wall_ms = wall_ms
-        self._first_on_way = False
+        self._is_creating_first_user = False
         """Whether the first user is being created."""
         self._optional = optional
         self._cluster.listen(self)
@@ -109,14 +109,14 @@ class Authenticator(ClusterListener):
             text = "could not create the first user, {user}: {error}. Restart the node"
             self.log.warn(text, user=FIRST, error=failure.getErrorMessage())
 
-        def over(_none: None) -> None:
-            self._first_on_way = False
+        def finished(_none: None) -> None:
+            self._is_creating_first_user = False
             cluster.advanced()
 
         if not cluster.state.access.users.credentials:
-            self._first_on_way = True
+            self._is_creating_first_user = True
             made_by = cluster.submit(credential(FIRST, password, first=True))
-            made_by.addCallbacks(made, failed).addBoth(over)
+            made_by.addCallbacks(made, failed).addBoth(finished)
 
     def first_with(self, known: Iterable[str]) -> list[str]:
         """The mechanisms for which `admin` has one of these passwords."""
@@ -202,8 +202,8 @@ class Authenticator(ClusterListener):
         :raises CredentialsRejected: (possibly through the Deferred) the credentials are invalid.
         """
         token = self._tokens.living(user)
-        right = self._tokens.password(token) if token is not None else None
-        if right is not None and hmac.compare_digest(b64encode(right), password.encode()):
+        expected = self._tokens.password(token) if token is not None else None
+        if expected is not None and hmac.compare_digest(b64encode(expected), password.encode()):
             return Reply(b"", self._tokens.proved(user))
         return self.plain(address).answer(f"\0{user}\0{password}".encode())
 
@@ -238,7 +238,7 @@ class Authenticator(ClusterListener):
         """
         previous = self._cluster.state.access.users.previous_keys
         if not any(failure.matches(bytes.fromhex(previous.get((failure.user, each), ""))) for each in HASHES):
-            self._failures.count(address, self._tried(failure.user))
+            self._failures.count(address, self._failure_key(failure.user))
         self._authorizer.audit.login(AuthenticationClaim(f"User:{failure.user}", address), mechanism, str(failure))
 
     def succeeded(self, address: str, mechanism: str, user: str) -> None:
@@ -250,11 +250,11 @@ class Authenticator(ClusterListener):
 
         :raises CredentialsRejected: too many attempts have failed.
         """
-        if self._failures.too_many(address, self._tried(user)):
+        if self._failures.too_many(address, self._failure_key(user)):
             raise CredentialsRejected("too many failed attempts; it must wait before retrying", user)
         return self.credential(user, mechanism)
 
-    def _tried(self, user: str) -> tuple[str, ...]:
+    def _failure_key(self, user: str) -> tuple[str, ...]:
         """The key under which failures are counted: the user and the current credentials."""
         return user, *(each.stored_key for each in self._passwords(user).values())
 
@@ -283,7 +283,7 @@ class Authenticator(ClusterListener):
         node is not rejected. Return False if the node has not caught up.
         """
         cluster = self._cluster
-        await cluster.wait_until(lambda: cluster.caught_up and not self._first_on_way, CAUGHT_UP_S)
+        await cluster.wait_until(lambda: cluster.caught_up and not self._is_creating_first_user, CAUGHT_UP_S)
         await cluster.wait_for_seen_topics()
         return cluster.caught_up
 
@@ -475,7 +475,7 @@ class AuthenticationSession:
         """The key that verified the latest proof (`Authenticator.key_of`)."""
         self._client_ca_version = authenticator.client_ca_version
         """The version of `client_ca` that the TLS handshake uses."""
-        self._lasts_ms = 0
+        self._session_lifetime_ms = 0
         """The lifetime of the current session."""
         self._ended = False
         self._unseen = True
@@ -559,7 +559,7 @@ class AuthenticationSession:
             reply = await self._answer(token)
         except (CredentialsRejected, CancelledError):  # a check is cancelled only when its connection has closed
             return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
-        return answer(0, None, reply.token, self._lasts_ms if reply.proved is not None else 0)
+        return answer(0, None, reply.token, self._session_lifetime_ms if reply.proved is not None else 0)
 
     def _send_token(self, reply: Reply) -> None:
         self._connection.send_raw(reply.token)
@@ -579,25 +579,25 @@ class AuthenticationSession:
 
     def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Process no further frames until `outcome` fires."""
-        held, over = False, False
+        held, finished = False, False
 
         def resume_requests(result: Any) -> Any:
-            nonlocal over
-            over = True
+            nonlocal finished
+            finished = True
             if held:
-                self._connection.resume_requests(_nothing)
+                self._connection.resume_requests(_no_cleanup)
             return result
 
         outcome.addBoth(resume_requests)
-        if not over:
+        if not finished:
             held = True
-            self._connection.pause_requests(_nothing)
+            self._connection.pause_requests(_no_cleanup)
         return outcome
 
     def _complete(self, reply: Reply) -> Reply:
         if reply.proved is not None:
-            who = reply.proved.user, self._mechanism
-            if self._first is not None and self._first[1] != CERTIFICATE and who != self._first:
+            identity = reply.proved.user, self._mechanism
+            if self._first is not None and self._first[1] != CERTIFICATE and identity != self._first:
                 other = CredentialsRejected(
                     f"the connection is already authenticated as {' with '.join(self._first)}", reply.proved.user
                 )
@@ -609,8 +609,8 @@ class AuthenticationSession:
         """Serve the client from now on."""
         self._first, self._exchange, self._stage = (proved.user, mechanism), None, AuthenticationStage.SERVED
         left_ms = proved.until_ms - self._authenticator.wall_ms() if proved.until_ms is not None else math.inf
-        self._lasts_ms = int(max(0, min(longest_s * 1000, left_ms)))
-        self._set_timer(self._lasts_ms / 1000, self.end)
+        self._session_lifetime_ms = int(max(0, min(longest_s * 1000, left_ms)))
+        self._set_timer(self._session_lifetime_ms / 1000, self.end)
         self._connection.principal = f"User:{proved.user}"
         self._connection.gate = None
         self._connection.limit_frames()
@@ -643,7 +643,7 @@ class AuthenticationSession:
         """End the session and cancel its timer and its password check."""
         self._ended = True
         self._authenticator.served.discard(self)
-        self._set_timer(0, _nothing)
+        self._set_timer(0, _no_cleanup)
         if self._reply is not None and not self._reply.called:
             self._reply.cancel()
 
@@ -678,5 +678,5 @@ def answer(code: int, text: str | None, token: bytes = b"", lifetime_ms: int = 0
     return {"error_code": code, "error_message": text, "auth_bytes": token, "session_lifetime_ms": lifetime_ms}
 
 
-def _nothing() -> None:
+def _no_cleanup() -> None:
     """Do nothing: a request that waits for authentication needs no cleanup."""

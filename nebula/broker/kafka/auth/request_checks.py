@@ -116,17 +116,17 @@ class EachRow(RequiredAcl):
             return None
         left, refused = [], []
         for row in listed:
-            thing = (self.about or self._named)(asked, row)
-            if thing is None or asked.may(self.operation, *thing):
+            target = (self.about or self._named_resource)(asked, row)
+            if target is None or asked.may(self.operation, *target):
                 left.append(row)
             else:
-                refused.append(rows.refuse(row, CODES[thing[0]], asked.denied(self.operation, *thing)))
+                refused.append(rows.refuse(row, CODES[target[0]], asked.denied(self.operation, *target)))
         if not refused:
             return None
         asked.body = {**asked.body, field: left}
         return lambda response: {**response, rows.answered: [*response[rows.answered], *refused]}
 
-    def _named(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
+    def _named_resource(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
         """The resource that a row names. None for an unknown topic ID, which the handler rejects."""
         if isinstance(row, str):
             return self.resource, row
@@ -246,10 +246,10 @@ class CoordinatorLookup(EachRow):
     def authorize(self, asked: CheckedRequest) -> Finish | None:
         if asked.version >= 4:
             return EachRow.authorize(self, asked)
-        thing = coordinator_resource(asked, asked.body["key"])
-        if not asked.may(self.operation, *thing):
-            text = asked.denied(self.operation, *thing)
-            raise RequestRefused({"error_code": CODES[thing[0]], "error_message": text, "node_id": -1, "port": -1})
+        target = coordinator_resource(asked, asked.body["key"])
+        if not asked.may(self.operation, *target):
+            text = asked.denied(self.operation, *target)
+            raise RequestRefused({"error_code": CODES[target[0]], "error_message": text, "node_id": -1, "port": -1})
         return None
 
 

@@ -67,9 +67,9 @@ class TokenKeys:
             self._indexed_with = self.keys()
         for token_id in rows.keys() - self._ids:
             self._ids.add(token_id)
-            mine = self.password(rows[token_id])
-            if mine is not None:
-                self._by_password[mine] = token_id
+            token_password = self.password(rows[token_id])
+            if token_password is not None:
+                self._by_password[token_password] = token_id
         return rows.get(self._by_password.get(password, ""))
 
     def living(self, token_id: str) -> DelegationToken | None:

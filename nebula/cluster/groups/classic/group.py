@@ -157,7 +157,7 @@ class Group(OffsetsOwner):
         elif unchanged and (
             self.state == COMPLETING or (self.state == STABLE and self.leader not in (None, member.member_id))
         ):
-            reply(self._joined(member))
+            reply(self._join_result(member))
         else:
             why = self._rejoin_reason(member, unchanged or self._has_same_subscription(member, request), request.reason)
             self._update(member, request, reply)
@@ -223,9 +223,9 @@ class Group(OffsetsOwner):
                 )
             return
         if request.can_skip:
-            response = self._joined(member)._replace(skip_assignment=self.leader == new_id)
+            response = self._join_result(member)._replace(skip_assignment=self.leader == new_id)
         else:  # with the old id as the leader, the client asks for its assignment and does not make one (KIP-814)
-            response = self._joined(member)._replace(leader=before or "", members=())
+            response = self._join_result(member)._replace(leader=before or "", members=())
         self._host.persist(self, answer_if_saved(reply, response, new_id))
 
     def _has_same_subscription(self, member: GroupMember, request: JoinRequest) -> bool:
@@ -299,10 +299,10 @@ class Group(OffsetsOwner):
         if now < self._initial_until:
             self._wake_by(self._initial_until)
             return
-        coming = self.roster.pending and now < self._ids_until
-        if coming:
+        expects_members = self.roster.pending and now < self._ids_until
+        if expects_members:
             self._wake_by(self._ids_until)
-        missing = coming or any(member.on_joined is None for member in self.roster)
+        missing = expects_members or any(member.on_joined is None for member in self.roster)
         if not missing or now >= self._deadline:
             self._complete(now)
 
@@ -337,14 +337,14 @@ class Group(OffsetsOwner):
             member.synced = False
             self._wake_by(member.expires_at)
         for member in joined:
-            member.answer_join(self._joined(member))
+            member.answer_join(self._join_result(member))
 
-    def _joined(self, member: GroupMember) -> JoinResult:
-        everybody: tuple[tuple[str, str | None, bytes], ...] = ()
+    def _join_result(self, member: GroupMember) -> JoinResult:
+        all_members: tuple[tuple[str, str | None, bytes], ...] = ()
         if member.member_id == self.leader:
-            everybody = tuple((m.member_id, m.instance_id, m.metadata(self.protocol)) for m in self.roster)
+            all_members = tuple((m.member_id, m.instance_id, m.metadata(self.protocol)) for m in self.roster)
         return JoinResult(
-            member.member_id, self.generation, self.protocol_type, self.protocol, self.leader or "", everybody
+            member.member_id, self.generation, self.protocol_type, self.protocol, self.leader or "", all_members
         )
 
     # ── SyncGroup, Heartbeat, LeaveGroup ────────────────────────────────────────────────────────────────────────────
@@ -390,9 +390,9 @@ class Group(OffsetsOwner):
     def _assign(self, assignments: dict[str, bytes]) -> None:
         generation = self.generation
         self.roster.assign(assignments)
-        self._host.persist(self, partial(self._stored, generation))
+        self._host.persist(self, partial(self._on_assignment_stored, generation))
 
-    def _stored(self, generation: int, failed: GroupError | None) -> None:
+    def _on_assignment_stored(self, generation: int, failed: GroupError | None) -> None:
         """The assignment is committed, or could not be."""
         if self.state != COMPLETING or self.generation != generation:
             return  # another rebalance began meanwhile, which responded to all waiting members

@@ -335,14 +335,14 @@ class StreamsGroup(AssignedGroup[StreamsHeartbeat, StreamsMember, StreamsTask]):
         return body
 
     def _target_body(self, target: frozenset[StreamsTask]) -> dict[str, Any]:
-        return _grouped(dict.fromkeys(target, 0))
+        return _group_tasks(dict.fromkeys(target, 0))
 
     def _member_body(self, member: StreamsMember, current: bool) -> dict[str, Any]:
         if current:
             return {
                 "state": member.state + _STABLE,
-                **_grouped(member.assigned),
-                **_grouped(member.revoking, "_revoking"),
+                **_group_tasks(member.assigned),
+                **_group_tasks(member.revoking, "_revoking"),
             }
         return {
             "topology_epoch": member.topology_epoch,
@@ -416,7 +416,7 @@ _STABLE = 1
 """The number of the first state in the log."""
 
 
-def _grouped(tasks: Mapping[StreamsTask, int], suffix: str = "") -> dict[str, list[dict[str, Any]]]:
+def _group_tasks(tasks: Mapping[StreamsTask, int], suffix: str = "") -> dict[str, list[dict[str, Any]]]:
     """Tasks by role and subtopology. Only active ones have epochs in the log."""
     found: dict[str, list[dict[str, Any]]] = {}
     for role in TaskRole:
@@ -433,11 +433,11 @@ def _tasks(body: Mapping[str, Any], epoch: int, suffix: str = "") -> dict[Stream
         StreamsTask(role, row["subtopology_id"], number): since
         for role in TaskRole
         for row in body[role.name.lower() + suffix]
-        for number, since in _dated(row["partitions"], row.get("assignment_epochs"), epoch)
+        for number, since in _with_epochs(row["partitions"], row.get("assignment_epochs"), epoch)
     }
 
 
-def _dated(numbers: list[int], epochs: list[int] | None, epoch: int) -> Iterable[tuple[int, int]]:
+def _with_epochs(numbers: list[int], epochs: list[int] | None, epoch: int) -> Iterable[tuple[int, int]]:
     return zip(numbers, epochs if epochs is not None else [epoch] * len(numbers), strict=True)
 
 
