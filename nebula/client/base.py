@@ -177,7 +177,8 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
         :raises nebula.errors.DeliveryTimeout: the timeout expired, and the record was not stored.
         :raises nebula.errors.DeliveryUnknown: the timeout expired, and the record may have been stored.
         """
-        required(value, "publish")
+        if value is REQUIRED:
+            required(value, "publish")
         if PASSING and (letter := take_letter(headers)) is not None:
             return letter.store(topic, headers, partition, timestamp_ms, timeout)
         if at is not None or schedule_id is not None or cron is not None or zone is not None or every is not None:
@@ -233,7 +234,7 @@ class BaseClient(WorkerMethods, JobSteering, Generic[RecordsT, FutureT, BlockT])
             if not host.holds_back:  # the error goes to a Deferred, which the program may ignore
                 host.schedule(core.producer.spoil, wrong)
             raise
-        return host.publish_one(topic, row, _patience(timeout))
+        return host.publish_one(topic, row, None if timeout is None else check_seconds("timeout", timeout))
 
     @call
     @checks_itself

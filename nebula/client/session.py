@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from contextvars import copy_context
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from nebula.client.checked_calls import at_once
@@ -115,7 +116,7 @@ class ClientSession(ClientHost):
         give_up = self.core.publisher.give_up
         try:
             return self.thread.wait(
-                lambda: begin(None), patience - elapsed, lambda left: left.done or give_up(left, patience)
+                partial(begin, None), patience - elapsed, lambda left: left.done or give_up(left, patience)
             )
         except GaveUp as late:
             raise DeliveryUnknown(f"no acknowledgement within {patience:g} s") from late

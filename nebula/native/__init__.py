@@ -68,10 +68,9 @@ verify = _FUNCTIONS.verify
 remember = _FUNCTIONS.remember
 crc32c: Callable[[Buffer], int] = _FUNCTIONS.crc32c
 """The checksum for the modules that the client imports. The package of that name loads 60 more modules."""
-encode_records: Callable[[tuple[Any, ...]], tuple[bytes, int] | None]
-encode_records = getattr(EXTENSION, "encode_records", lambda _records: None)
-"""`nebula.records.record.encode_records_in_python`, for tuples and bytes. The result is None for other types, and
-without the extension."""
+encode_records: Callable[[tuple[Any, ...]], tuple[bytes, int] | None] | None
+encode_records = getattr(EXTENSION, "encode_records", None)
+"""`nebula.records.record.encode_records_in_python`, for tuples and bytes. The result is None for other types."""
 columns = getattr(EXTENSION, "columns", None)
 json_lines = getattr(EXTENSION, "json_lines", None)
 """The functions that fill Arrow's buffers. Without the extension they are None, and their callers do their work."""

@@ -121,7 +121,7 @@ def build_batch(
 ) -> bytearray:
     """A batch of records given as (key, value, headers, timestamp_ms), ready to be stamped."""
     rows = tuple(records)
-    body, newest = encode_records(rows) or encode_records_in_python(rows)
+    body, newest = (encode_records and encode_records(rows)) or encode_records_in_python(rows)
     packed = compress(codec, bytes(body)) if codec else body
     head = HEADER.pack(
         0,

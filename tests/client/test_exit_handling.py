@@ -161,7 +161,7 @@ class ExitTests(SynchronousTestCase):
 
         self.start()
         self.world.wait = wait
-        self.assertRaises(DeliveryUnknown, at_once, self.session.published(None, 1))
+        self.assertRaises(DeliveryUnknown, at_once, self.session.published(mock.Mock(), 1))
 
     def test_second_signal_waits_for_a_stopping_worker(self):
         """If this failed, a SIGTERM that a wrapper repeats would interrupt the running handlers."""

@@ -153,6 +153,8 @@ class InboxTests(SynchronousTestCase):
                 (("one", None, b""), {"x": 1}),
             ):
                 self.assertRaises(TypeError, self.client.publish_later, *arguments, **more)
+        self.client.flush()
+        self.assertEqual(self.stored(), [b"a"])
 
     def test_signal_at_each_line(self):
         """If this failed, a record would stay in an inbox that the core has emptied, or be lost after Ctrl-C."""

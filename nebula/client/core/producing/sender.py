@@ -295,7 +295,7 @@ class Sender:
         # The node's own timeout is shorter, because an error response is more informative than none.
         highest = self._transactions.highest(PRODUCE) if self._transactions is not None else None
         promise = connection.send(PRODUCE, body, self._settings.request_timeout + 1, highest)
-        promise.then(lambda settled: self._answered(plan, settled))
+        promise.then(partial(self._answered, plan))
 
     def adopt(self, queue: PartitionQueue, batch: OutgoingBatch, connection: Connection, version: int) -> None:
         """Wait for the response to a batch that a borrower of the connection has sent."""
