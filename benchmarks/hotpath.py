@@ -21,7 +21,7 @@ from nebula import wire
 from nebula.broker.disk.files import RealDisk
 from nebula.broker.kafka.server import ClientProtocol
 from nebula.broker.network.peer_frames import LENGTH
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import TopicPartition, Voter
 from nebula.raft import codec
 from nebula.records.record import build_batch

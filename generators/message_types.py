@@ -7,7 +7,7 @@ from importlib import import_module
 from pkgutil import iter_modules
 
 from nebula.wire import schemas
-from nebula.wire.schema import MAX, NEVER, Field, Schema, parse
+from nebula.wire.schema_parser import MAX, NEVER, Field, Schema, parse
 
 PACKAGE = '''"""Types of the messages' bodies, so that a misspelled field is found by mypy and not by a client.
 

@@ -41,7 +41,7 @@ from nebula.broker.monitoring.observer import Observer
 from nebula.broker.network.gossip import GossipProtocol
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.retries.service import RetryTopics
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.transactions import TransactionCalls

@@ -15,7 +15,7 @@ from nebula.model import Buffer, DecodeError
 from nebula.wire import errors, schemas
 from nebula.wire.decoding import Decode, struct_decoder
 from nebula.wire.encoding import Encode, Encoded, struct_encoder
-from nebula.wire.schema import Field, Schema, parse
+from nebula.wire.schema_parser import Field, Schema, parse
 
 __all__ = [
     "LOWEST",

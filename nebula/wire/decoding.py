@@ -17,7 +17,7 @@ from itertools import groupby
 from typing import Any
 
 from nebula.model import Buffer, DecodeError
-from nebula.wire.schema import Field
+from nebula.wire.schema_parser import Field
 from nebula.wire.source import FunctionSource
 
 MAX_STRING = 32_767

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from nebula.model import Buffer
 from nebula.wire.decoding import NUMBERS
-from nebula.wire.schema import NEVER, Field
+from nebula.wire.schema_parser import NEVER, Field
 from nebula.wire.source import FunctionSource
 
 NO_ID = bytes(16)

@@ -10,7 +10,7 @@ from typing import Any
 from nebula.model import Buffer, DecodeError
 from nebula.wire.decoding import struct_decoder
 from nebula.wire.encoding import struct_encoder
-from nebula.wire.schema import parse
+from nebula.wire.schema_parser import parse
 
 MAX_ELEMENTS = 1_000_000
 """Elements of all arrays in one record."""

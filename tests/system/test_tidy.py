@@ -141,6 +141,11 @@ class TidyTests(SynchronousTestCase):
         twice = {name: paths for name, paths in homes.items() if len(paths) > 1 and name not in OFFERED_TWICE}
         self.assertEqual(twice, {})
 
+    def test_names_of_modules(self) -> None:
+        """If this failed, two modules of a package would differ only by a plural."""
+        names = set(MODULES)
+        self.assertEqual([name for name in names if names & {f"{name}s", f"{name}es", f"{name[:-1]}ies"}], [])
+
     def test_clients_feeds_and_nodes_have_types(self) -> None:
         """If this failed, mypy would check no call of such an object, and `test_circles` could miss a cycle."""
         found = [

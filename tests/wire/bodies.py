@@ -10,7 +10,7 @@ from typing import Any
 from nebula import wire
 from nebula.wire import LOWEST
 from nebula.wire.encoding import _default
-from nebula.wire.schema import Field
+from nebula.wire.schema_parser import Field
 
 BITS = {"int8": 7, "int16": 15, "uint16": 16, "int32": 31, "int64": 63}
 OWN_TAGS = 10_000

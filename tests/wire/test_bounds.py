@@ -13,7 +13,7 @@ from nebula import wire
 from nebula.model import DecodeError
 from nebula.wire.decoding import struct_decoder
 from nebula.wire.encoding import struct_encoder
-from nebula.wire.schema import Field
+from nebula.wire.schema_parser import Field
 from tests.support.apis import Api
 from tests.support.tiers import in_tier
 

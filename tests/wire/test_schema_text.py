@@ -2,7 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.wire.schema import parse
+from nebula.wire.schema_parser import parse
 
 TIER = "quick"
 

@@ -18,7 +18,7 @@ from nebula.broker.monitoring.restricted_queues import RestrictedQueuesReport, r
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.operations import AdminOperation, AdminReport, ReportAcl, ReportRequest
 from nebula.broker.services.service import NodeService
 from nebula.broker.trust.node_trust import NodeTrust

@@ -24,7 +24,7 @@ from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.operations import AdminOperation, AdminReport, ReportAcl, ReportRequest
 from nebula.broker.services.problems import HealthProblem
 from nebula.broker.services.service import NodeService

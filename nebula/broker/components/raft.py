@@ -10,7 +10,7 @@ from nebula.broker.monitoring.health_checks import rejected_peers
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers, raft_factory
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.problems import HealthProblem
 from nebula.broker.services.service import NodeService
 from nebula.cluster.state import ClusterState

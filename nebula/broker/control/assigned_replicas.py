@@ -18,7 +18,7 @@ from attrs import define
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_files import NewLog
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import (
     AddPartitions,
     Command,

@@ -10,7 +10,7 @@ from nebula.broker.control.links import Links
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import at_turn_end
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import NodeName
 
 MAX_ANNOUNCEMENTS_AT_ONCE = 500

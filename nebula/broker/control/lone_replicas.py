@@ -10,7 +10,7 @@ from twisted.logger import Logger
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import may_be_voter
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import Rounds
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID, NodeName, Position, Voter

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 
 
 def is_quorum_lost(cluster: ClusterView, replicas: Replicas) -> bool:

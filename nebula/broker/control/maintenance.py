@@ -10,7 +10,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import is_replica_blank
 from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.operations import (
     AdminOperation,
     order_of_subject,

@@ -15,7 +15,7 @@ from twisted.logger import Logger
 
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import Rounds
 from nebula.model import START, GroupID, NebulaError, Position, Voter
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import find_departed_replicas
 from nebula.broker.control.controller import Controller
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import Command, FinishReassign
 from nebula.cluster.state import ClusterState
 from nebula.model import GroupID

@@ -24,7 +24,7 @@ from nebula.broker.process.turns import Once, WaitList, at_turn_end
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.tokens import TokenCommand
 from nebula.cluster.access.users import UserCommand
 from nebula.cluster.commands import Command, DeleteTopic, RecreatePartition

@@ -16,7 +16,7 @@ it when it loses leadership.
 - `coalescing`: one commit or peer call for many concurrent requests.
 - `share_states`: the share partition state that survives leader changes, and the requests to its owners.
 - `share_state_shard`: the owner of such states. `share_group_states`: initializes and deletes them for a group.
-- `led_share_partitions`: the partitions that this node leads, as share groups read them (`nebula.cluster.shares`).
+- `share_partition_manager`: the partitions that this node leads, as share groups read them (`nebula.cluster.shares`).
 - `led_share_partition`: one of them, with its writes, timers and dead letters.
 - `share_reader`: reads their logs. `share_delivery`: acquires records for a member.
 - `share_excerpts`: reduces their batches to the acquired records.

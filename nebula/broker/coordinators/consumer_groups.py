@@ -29,7 +29,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.process.turns import SlicedQueue
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups import (
     Cause,

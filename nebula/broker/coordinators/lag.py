@@ -35,7 +35,7 @@ from nebula.broker.process.clock import DatedClock, with_timeout
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList, pause_for_own_turn
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem
 from nebula.cluster.group_configs import in_effect, share_settings

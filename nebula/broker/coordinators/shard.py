@@ -20,7 +20,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.process.clock import Clock
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.producers import InvalidProducerEpoch, ProducerError
 from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import (

@@ -40,7 +40,7 @@ from nebula.broker.coordinators.share_state_shard import DEPOSED, ShareStateShar
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.shares import ShareRefused, StoredSpan
 from nebula.cluster.shares.records import TOPIC, ShareKey, ShareState
 from nebula.levels import SHARE_NOTICES, SHARE_STATES_BY_GROUP

@@ -34,7 +34,7 @@ from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import turn_end
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.topics import INTERNAL
 from nebula.cluster.transactions import (
     ProducerEpoch,

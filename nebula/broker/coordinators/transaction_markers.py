@@ -25,7 +25,7 @@ from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.turns import Once, at_turn_end
 from nebula.broker.replicas.fast_path import FastPath
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
 from nebula.cluster.topics import Topic
 from nebula.cluster.transactions import (

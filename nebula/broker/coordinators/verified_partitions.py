@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.transactions import ProducerEpoch, TransactionPartition
 from nebula.model import GroupID, Term, Voter
 from nebula.native.boundary import TransactionPermit

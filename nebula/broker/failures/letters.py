@@ -16,7 +16,7 @@ from nebula.broker.failures.tally import ErrorCounts, LetterTally, count_letters
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.groups import GroupError
 from nebula.cluster.topics import Topic
 from nebula.model import NebulaError, NotLeading, Offset, TopicPartition

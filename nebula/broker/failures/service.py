@@ -25,7 +25,7 @@ from nebula.broker.failures.retries import WaitingRetries
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.service import NodeService
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.cluster.topics import Topic

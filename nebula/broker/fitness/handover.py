@@ -25,7 +25,7 @@ from typing import NamedTuple
 from nebula.broker.fitness.quorum import NO_FAILURES, PartialFailures
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft.leader import majority_of
 

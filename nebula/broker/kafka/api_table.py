@@ -96,7 +96,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import NO_ROWS, Rows, partition_errors
 from nebula.broker.process.turns import Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 
 BACKLOG_S = 5.0

@@ -30,7 +30,7 @@ from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import SCAN_SLICE_S, SlicedQueue, at_turn_end
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Buffer, DecodeError, GroupID, NebulaError, Offset, Position

@@ -17,7 +17,7 @@ from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.revocations import GrantScope
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.native.boundary import FetcherSetup, FetchPosition, Grants, Released, TopicGrant
 from nebula.wire import bodies

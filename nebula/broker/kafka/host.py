@@ -19,7 +19,7 @@ from nebula.broker.control.producer_ids import ProducerIds, allocate_block
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards, GroupTopics
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits, streams_limits
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.kafka.api_table import CALLS, Calls
@@ -68,7 +68,7 @@ from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.read_ahead import ReadAhead
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.broker.trust.node_trust import NodeTrust
 from nebula.cluster.groups import Rebalance

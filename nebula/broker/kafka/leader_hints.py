@@ -18,7 +18,7 @@ from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.process.clock import Clock, with_timeout
 from nebula.broker.process.turns import turn_end
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import TopicPartition, Voter
 from nebula.wire import bodies, errors
 

@@ -20,7 +20,7 @@ from nebula.broker.kafka.calls import report_follower_reads
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.state import NodeInfo
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.gossip.member import UNSPECIFIED

@@ -18,7 +18,7 @@ from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import Clock, pause
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.internal_producer import InternalProducer
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.admission import Admission, TopicNotWritable
 from nebula.cluster.topics import INTERNAL, BadTopicName, Topic, validate_name
 from nebula.model import InvalidBatch, NebulaError, NotLeading, TopicPartition

@@ -18,7 +18,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.calls import globalize_schema_settings, read_schema_topic, refresh_schemas
 from nebula.broker.process.clock import DatedClock, pause, with_timeout
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.admission import NAMED, RecordsRefused
 from nebula.cluster.topics import Topic
 from nebula.levels import CONTEXT_SETTINGS, HTTP_DATA, Level

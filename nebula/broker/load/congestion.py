@@ -10,7 +10,7 @@ from __future__ import annotations
 from nebula.broker.control.view import ClusterView
 from nebula.broker.network.peers import Peers
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.topics import INTERNAL
 from nebula.model import GroupID, NodeName, Voter
 

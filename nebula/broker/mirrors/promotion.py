@@ -26,7 +26,7 @@ from nebula.broker.mirrors.types import MirrorPeers
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED, is_being_promoted
 from nebula.cluster.equality import records_between

@@ -69,7 +69,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.operations import (
     AdminOperation,
     AdminOrder,

@@ -23,7 +23,7 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import Pace, Turns, WaitList
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.errors.words import NO_QUORUM_LEFT, format_count
 from nebula.model import GroupID, NebulaError, NodeName, Offset, Voter
 

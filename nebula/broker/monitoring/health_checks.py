@@ -24,12 +24,12 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators
 from nebula.broker.coordinators.lag import LagWatch, PartitionLag
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.coordinators.transaction_coordinators import MAX_TRANSACTION_TIMEOUT_MS
 from nebula.broker.monitoring.clocks import MAX_SKEW_S, ClusterClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.stalls import StallProfiler
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.services.problem_kinds import ProblemKind
 from nebula.broker.services.problems import HealthProblem, health_problem

@@ -18,7 +18,7 @@ from nebula.broker.monitoring.types import Event
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace, TimedPace, Turns, WaitList
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import GroupID, Offset, Term
 
 REPORT_CACHE_S = 0.5

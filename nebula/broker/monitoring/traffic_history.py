@@ -16,7 +16,7 @@ from twisted.internet.defer import Deferred
 from nebula.broker.monitoring.types import TrafficSeries
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.counters import Histogram
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.cluster.topics import INTERNAL
 

@@ -6,7 +6,7 @@ once per reactor turn the drain carries out what Raft asks of all replicas, in a
 - `replica`: one replica of one Raft group. `appends` and `members` are its parts. `replica_state`: the part of it that
   the fast path advances. `conditions`: the valid combinations of its flags. `tail_reader`: reads new records
   without a refresh.
-- `replicas`: all replicas of this node. `replica_files`: their files. `activity`: which of them have traffic.
+- `replica_manager`: all replicas of this node. `replica_files`: their files. `activity`: which of them have traffic.
   `early_messages`: messages for replicas that do not exist yet.
 - `drain`: the writes and sends of one reactor turn. `fast_path`: the C extension serves partitions in steady state
   while Python waits. `attached_replicas`: the replicas on the fast path, and their progress. `requested_markers`: the

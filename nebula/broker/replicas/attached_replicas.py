@@ -26,7 +26,7 @@ from nebula.broker.disk.files import RealFile
 from nebula.broker.process.turns import MAX_POSTPONED_S
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.requested_markers import RequestedMarkers
 from nebula.broker.replicas.statistics import UnreportedCounters
 from nebula.cluster.configs import allows_shortcut

@@ -1,7 +1,7 @@
 """The conditions that a replica can be in, and their valid combinations. The simulator checks them between events.
 
     condition   meaning                                                         owner
-    stopped     closed, deleted or broken; it takes part in nothing             `replicas.py`
+    stopped     closed, deleted or broken; it takes part in nothing             `replica_manager.py`
     dormant     it gets no ticks                                                `dormancy.py`
     steady      dormant, with a known leader, and from level 5 on               `steady.py`
     unusual     more is pending than appends and commits                        `drain.py`
@@ -22,7 +22,7 @@ from typing import NamedTuple
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import InvariantBroken
 
 

@@ -39,7 +39,7 @@ from nebula.broker.replicas.election_queue import UNLED, ElectionQueue
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import VISITED, Replicas
+from nebula.broker.replicas.replica_manager import VISITED, Replicas
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.model import GroupID, NodeName, Position, Term, Voter
 from nebula.raft import RaftSettings

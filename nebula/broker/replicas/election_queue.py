@@ -12,7 +12,7 @@ from heapq import heappop, heappush
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import GroupID, NodeName, Voter
 from nebula.raft.leader import majority_of
 

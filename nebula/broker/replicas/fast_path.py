@@ -37,7 +37,7 @@ from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.commit_budget import BudgetQueue
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import GroupID, InvariantBroken, NodeName, Voter
 from nebula.native import boundary
 from nebula.native.boundary import (

@@ -20,7 +20,7 @@ from nebula.broker.replicas.peer_disks import PeerDisks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Repairs
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import MANY_GROUPS, Replicas
+from nebula.broker.replicas.replica_manager import MANY_GROUPS, Replicas
 from nebula.broker.replicas.steady import MANY_WATCHED
 from nebula.model import NebulaError, NodeName, Voter
 from nebula.raft import RaftSettings

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from nebula.broker.process.counters import Sample
 from nebula.broker.replicas.appends import Traffic
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import Term, Voter
 
 ROLES = ("follower", "learner", "precandidate", "candidate", "leader")

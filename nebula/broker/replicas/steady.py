@@ -50,7 +50,7 @@ from nebula.broker.replicas.calls import (
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaLinks
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import MAX_SLICE_S
 from nebula.model import GroupID, Offset, Position, Term, Voter
 from nebula.raft import RaftSettings

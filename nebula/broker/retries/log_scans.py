@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.retries.calls import RetryScan
 from nebula.cluster.equality import records_between
 from nebula.model import GroupID, NotLeading, Offset

@@ -18,7 +18,7 @@ from nebula.broker.coordinators.group_retries import GroupRetries
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.kafka.refusals import code_of
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.retries.calls import scan_retries
 from nebula.broker.retries.due_retries import find_due_retries
 from nebula.broker.retries.log_scans import scan_partition

@@ -15,7 +15,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import (
     count_retry_errors,
     get_recent_deliveries,

@@ -19,7 +19,7 @@ from nebula.broker.kafka.apis.produce import validate_produced_batch
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.calls import TransactionAction, append_scheduled, coordinate_delivery
 from nebula.cluster.admission import Admission
 from nebula.cluster.topics import Topic

@@ -14,7 +14,7 @@ from attrs import define
 
 from nebula.broker.control.identity import Identity
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.tiers.partition import (
     LATE_UPLOAD_S,
     MAX_DELETED,

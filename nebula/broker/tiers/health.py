@@ -10,7 +10,7 @@ from attrs import define
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.tiers.id_object import StoreIdObject
 from nebula.broker.tiers.lease import StoreLease
 from nebula.broker.tiers.partition import TieredPartition

@@ -19,7 +19,7 @@ from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.tiers.calls import check_tier_store
 from nebula.broker.tiers.store import StoreOperation, TierStore
 from nebula.buckets import ObjectMissing, ObjectStore, StoreError

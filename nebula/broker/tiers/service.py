@@ -22,7 +22,7 @@ from nebula.broker.process.counters import Sample
 from nebula.broker.process.turns import Once, Turns
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.services.operations import (
     AdminOperation,
     AdminReport,

@@ -32,7 +32,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.jobs import Job
 from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner, is_start_awaited
 from nebula.broker.upkeep.retention import pieces_of
 from nebula.cluster.cleaning import CompactionConfig, CompactionGain, compaction_gain, is_due

@@ -13,7 +13,7 @@ from twisted.python.failure import Failure
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.deleted_jobs import DeletedJobs, QueuePosition

@@ -25,7 +25,7 @@ from nebula.broker.control.assigned_replicas import (
 )
 from nebula.broker.disk.space import Space
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import (
     AddPartitions,
     Command,

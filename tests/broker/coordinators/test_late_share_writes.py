@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nebula.broker.coordinators.led_share_partitions import UNWRITABLE_AFTER_S, UNWRITABLE_REPORTED_S
+from nebula.broker.coordinators.share_partition_manager import UNWRITABLE_AFTER_S, UNWRITABLE_REPORTED_S
 from nebula.broker.coordinators.share_state_shard import ShareStateShard
 from nebula.cluster.shares import RecordState, ShareRefused, StoredSpan
 from nebula.cluster.shares.records import ShareState, read_value, state_value

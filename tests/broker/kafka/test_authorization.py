@@ -19,7 +19,7 @@ from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch
 from nebula.wire import LOWEST, errors
-from nebula.wire.schema import Field
+from nebula.wire.schema_parser import Field
 from tests.support import ROOT
 from tests.support.apis import Api
 from tests.support.simulator.broker import ManualBroker, ManualClient

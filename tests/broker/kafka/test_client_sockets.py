@@ -27,7 +27,7 @@ from nebula.broker.network.transport import GatherTransport, listen_tcp
 from nebula.broker.process import epoll
 from nebula.broker.process.epoll import TurnReactor
 from nebula.broker.replicas.fast_path import FastPath
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.quotas import PRODUCED, TIME, AlterQuotas
 from nebula.cluster.commands import SetConfigs
 from nebula.model import Position

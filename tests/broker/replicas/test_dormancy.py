@@ -10,11 +10,11 @@ from typing import Any
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas import dormancy, replicas
+from nebula.broker.replicas import dormancy, replica_manager
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.confirmation import CONFIRM_TIMEOUT_S
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR
+from nebula.broker.replicas.replica_manager import MANY_GROUPS, MANY_GROUPS_HEARTBEAT_FACTOR
 from nebula.levels import FOURTH, NEWEST, STEADY_GROUPS, Level
 from nebula.model import DecodeError, InvariantBroken, NebulaError, NotLeading, Voter
 from nebula.raft.messages import PreVote
@@ -444,7 +444,7 @@ class DormancyTests(SynchronousTestCase):
 
     def test_a_crowd_beats_less_often_with_a_low_limit(self) -> None:
         """If this failed, a thousand groups woken at once on a busy machine would never get to sleep again."""
-        self.patch(replicas, "MANY_GROUPS", 5)
+        self.patch(replica_manager, "MANY_GROUPS", 5)
         self.test_a_crowd_beats_less_often(5)
 
     def test_who_sees_it_otherwise_stays_awake(self) -> None:
@@ -485,7 +485,7 @@ class LotsTests(SynchronousTestCase):
     def test_a_node_goes_and_comes_back(self) -> None:
         """If this failed, a node's death or return would hold the others up by the number of their replicas,
         or some would be forgotten."""
-        for module in (replicas, dormancy):
+        for module in (replica_manager, dormancy):
             self.patch(module, "VISITED", 2)
         world, groups = World(12), range(1, 12)
         world.run(6)
@@ -503,5 +503,5 @@ class LotsTests(SynchronousTestCase):
             node = World(size).nodes["n1"]
             return lambda: node.dormancy.met(VOTERS[1])
 
-        self.patch(replicas, "VISITED", 10)
+        self.patch(replica_manager, "VISITED", 10)
         self.assertLess(growth(prepare, 10), 2)

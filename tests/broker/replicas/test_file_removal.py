@@ -7,7 +7,7 @@ import weakref
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas import replica_files, replicas
+from nebula.broker.replicas import replica_files, replica_manager
 from nebula.broker.replicas.replica import ReplicaListener
 from nebula.broker.replicas.replica_files import FREE_AFTER_S, STEPS_PER_JOB
 from nebula.model import NotLeading, TopicPartition
@@ -70,7 +70,7 @@ class FileRemovalTests(SynchronousTestCase):
     def test_sleepers_are_closed_with_their_files(self) -> None:
         """If this failed, a turn would close thousands of logs, one of them would take records meanwhile,
         or some would stay open."""
-        self.patch(replicas, "CLOSED_AT_ONCE", REMOVALS_PER_TURN)
+        self.patch(replica_manager, "CLOSED_AT_ONCE", REMOVALS_PER_TURN)
         closed, listener, held = [], ReplicaListener(), list(self.node.replicas.groups.values())
         listener.closing = closed.append
         self.node.replicas.listen(listener)
@@ -87,7 +87,7 @@ class FileRemovalTests(SynchronousTestCase):
     def test_a_dormant_leader_fails_its_requests_at_once(self) -> None:
         """If this failed, a producer would wait for its error until the files of thousands of other
         partitions are deleted."""
-        self.patch(replicas, "CLOSED_AT_ONCE", 0)
+        self.patch(replica_manager, "CLOSED_AT_ONCE", 0)
         replica = self.node.replicas.groups[MANY]
         batch = build_batch([(None, b"v", (), 0)])
         appended = replica.append(batch, read_header(batch))

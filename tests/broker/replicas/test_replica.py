@@ -10,12 +10,12 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.replicas import replicas as of_node
+from nebula.broker.replicas import replica_manager
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import GROUPS
 from nebula.broker.replicas.log_checkpoints import CHECKPOINT_BYTES, CHECKPOINTS_PER_TICK
 from nebula.broker.replicas.replica import Replica, ReplicaListener
-from nebula.broker.replicas.replicas import SAVED_FROM_BYTES
+from nebula.broker.replicas.replica_manager import SAVED_FROM_BYTES
 from nebula.model import START, InvariantBroken, NotLeading, Position, Voter
 from nebula.raft.messages import Append, AppendReply, Heartbeat, TimeoutNow, Vote
 from nebula.records import control
@@ -113,7 +113,7 @@ class ReplicasTests(SynchronousTestCase):
     def test_a_stop_saves_those_that_need_it_most(self) -> None:
         """Broken: a stop takes ever longer with the replicas that are written to,
         or leaves the next start the most to read."""
-        self.patch(of_node, "SAVED_AT_A_STOP", 2)
+        self.patch(replica_manager, "SAVED_AT_A_STOP", 2)
         disk = SimulatedDisk()
         self.begin(disk, [SAVED_FROM_BYTES * size for size in (1, 3, 2, 4)]).replicas.close()
         self.assertEqual(self.checkpoints_of(disk, 4), [2, 4])

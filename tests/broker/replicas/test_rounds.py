@@ -7,7 +7,7 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.components import housekeeping
-from nebula.broker.replicas.replicas import CHECKPOINT_BYTES
+from nebula.broker.replicas.replica_manager import CHECKPOINT_BYTES
 from nebula.broker.replicas.rounds import MAX_SLICE_S, PAUSE_S, SLICE_US, Rounds, visit_slowly
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch

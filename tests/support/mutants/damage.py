@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower
 from nebula.raft.node import RaftNode

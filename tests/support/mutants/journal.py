@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from nebula.broker.replicas.drain import Drain
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.storage import journal_format, journal_replay
 from nebula.storage.chain import Chain, Unsynced
 from nebula.storage.compaction import Compaction

@@ -6,7 +6,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.leader_announcements import LeaderAnnouncements
 from nebula.broker.monitoring.node_report import NodeReporter
 from nebula.broker.monitoring.report_rounds import ReportRounds
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from tests.support.mutants.catchers import Test
 from tests.support.mutants.mutation import Mutant
 

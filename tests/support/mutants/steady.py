@@ -7,7 +7,7 @@ from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.election_queue import ElectionQueue
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.steady import SteadyGroups
 from nebula.raft.election import LeaderElector
 from nebula.raft.follower import Follower

@@ -31,7 +31,7 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.replica import Appends, Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster import cleaning
 from nebula.cluster.access import acls
 from nebula.cluster.groups.classic.group import Group

@@ -11,7 +11,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.wire.schema import Field
+from nebula.wire.schema_parser import Field
 from tests.system.interop.java_tools import VERSION, jars
 from tests.wire.bodies import OWN_TAGS, served
 from tests.wire.releases import KAFKA_4_4

@@ -20,7 +20,7 @@ from nebula.broker.calls.json_types import compile_validator
 from nebula.broker.monitoring.event_log import MAX_RECENT_EVENTS, EventLog
 from nebula.broker.monitoring.types import Event
 from nebula.broker.process.jobs import JobRunner
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import NebulaError
 from nebula.storage.background import Background
 

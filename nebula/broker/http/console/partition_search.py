@@ -26,7 +26,7 @@ from nebula.broker.http.decoders import (
 )
 from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import Buffer, NebulaError, Offset, TopicPartition
 from nebula.records.batch import HEADER_SIZE, Header, walk
 from nebula.records.compression import decompress

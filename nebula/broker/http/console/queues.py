@@ -11,13 +11,13 @@ from twisted.internet.defer import Deferred, gatherResults
 
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.http.console.calls import JobCounts, count_jobs, describe_queue_limits
 from nebula.broker.http.console.responses.groups import QueuePartition, QueueReport
 from nebula.broker.monitoring.types import GroupPartition
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.group_configs import LETTERS_TO
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey

@@ -15,7 +15,7 @@ from nebula.assignors import SERVER_ASSIGNORS
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.kafka.auth.authorizer import NOT_ASKED, Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.pattern_topics import PatternTopics, compile_pattern

@@ -30,7 +30,7 @@ from nebula.broker.kafka.partition_servers import PartitionServers
 from nebula.broker.kafka.refusals import CallRefused, ErrorFields, error_fields
 from nebula.broker.kafka.rows import Rows, partition_errors
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Resource
 from nebula.cluster.commands import UnregisterNode
 from nebula.levels import CONSUMER_PROTOCOL, FIRST, LEVEL_FEATURE, NEWEST, SHARE_GROUPS, TRANSACTIONS

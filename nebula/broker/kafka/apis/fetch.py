@@ -21,7 +21,7 @@ from nebula.broker.kafka.rows import all_done
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.read_ahead import ReadAhead, find_cold_range
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
 from nebula.model import Offset, TopicPartition

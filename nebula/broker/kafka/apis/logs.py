@@ -23,7 +23,7 @@ from nebula.broker.kafka.rows import Rows, all_done, partition_errors
 from nebula.broker.process.clock import Clock, with_timeout
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.configs import effective_config
 from nebula.cluster.mirrors import MIRROR

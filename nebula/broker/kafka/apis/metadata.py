@@ -22,7 +22,7 @@ from nebula.broker.kafka.partition_servers import NO_ID, PartitionServers
 from nebula.broker.kafka.refusals import CloseConnection
 from nebula.broker.kafka.rows import MAX_BYTES
 from nebula.broker.process.turns import Pace, Turns
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import BadTopicName, Topic, validate_name
 from nebula.model import Buffer, GroupID, TopicPartition

@@ -30,7 +30,7 @@ from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.replicas.appends import CommitCallback
 from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.admission import Admission, RecordsRefused, inspects_records
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.topics import INTERNAL, Topic

@@ -10,7 +10,6 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.led_share_partition import LedSharePartition
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_delivery import (
     NOTHING,
     WITHHELD,
@@ -19,6 +18,7 @@ from nebula.broker.coordinators.share_delivery import (
     acquire_records,
     waiting_bytes,
 )
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.coordinators.share_queue import ShareQueue, TopicIdIndex
 from nebula.broker.kafka.apis.share_rows import (
     NO_ERROR,

@@ -13,13 +13,13 @@ from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import measure_lags
 from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard, deferred_reply
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.kafka.apis.assigned_groups import known_group
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.refusals import code_of, message_of, unsupported_code
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition

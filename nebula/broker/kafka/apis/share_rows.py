@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from nebula.broker.coordinators.led_share_partition import LedSharePartition
-from nebula.broker.coordinators.led_share_partitions import LedSharePartitions
 from nebula.broker.coordinators.share_delivery import AcquiredRecords, FetchLimits
+from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.coordinators.share_queue import TopicIdIndex
 from nebula.broker.coordinators.share_write_batcher import MAX_DELAY_S
 from nebula.broker.kafka.refusals import CallRefused

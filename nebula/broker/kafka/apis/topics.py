@@ -32,7 +32,7 @@ from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rows import Rows, echoing_row, partition_errors
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster import moves
 from nebula.cluster.access.acls import Operation, Resource

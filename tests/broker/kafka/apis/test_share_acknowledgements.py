@@ -2,7 +2,7 @@
 
 from twisted.internet.defer import fail, succeed
 
-from nebula.broker.coordinators import led_share_partitions, share_states
+from nebula.broker.coordinators import share_partition_manager, share_states
 from nebula.cluster.access.acls import Filter, Operation, RemoveRules, Resource
 from nebula.cluster.commands import DeleteTopic, EditConfigs
 from nebula.cluster.config_edits import LETTER_TOPICS
@@ -308,7 +308,7 @@ class AcknowledgementTests(QueueTestCase):
     def test_a_job_without_a_dead_letter_is_reported_as_lost(self):
         """If this failed, jobs would be dropped without any health problem."""
         self.wait(self.request("ShareAcknowledge", 0, AcknowledgeType.REJECT))
-        for seconds, lost in ((1, [("g", 1)]), (1, [("g", 1)]), (led_share_partitions.LOST_REPORTED_S, [])):
+        for seconds, lost in ((1, [("g", 1)]), (1, [("g", 1)]), (share_partition_manager.LOST_REPORTED_S, [])):
             self.node.step_on(seconds)
             self.assertEqual(self.node.shares.lost_jobs(), lost)
 

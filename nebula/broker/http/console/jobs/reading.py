@@ -14,7 +14,7 @@ from nebula.broker.http.console.responses.jobs import JobRow
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica import Replica
-from nebula.broker.replicas.replicas import Replicas
+from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.steering import WaitingRetry
 from nebula.cluster.shares import RecordState
