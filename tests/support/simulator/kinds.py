@@ -100,6 +100,7 @@ LATE_CALLS: dict[str, Callable[[int], Any]] = {
     "paused and limited jobs": lambda seed: LimitedWorld(
         seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
     ),
+    "steered jobs": SteeredWorld,
 }
 WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),
@@ -110,10 +111,6 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),
     "resets of waiting retries": RetryResetWorld,
     "jobs of run with prefetch": lambda seed: JobWorld(seed, PrefetchingWorker),
-    "paused and limited jobs": lambda seed: LimitedWorld(
-        seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
-    ),
-    "steered jobs": SteeredWorld,
     "jobs for idle workers": lambda seed: TrickleWorld(seed, (RunWorker, PrefetchingWorker)[seed % 2]),
     "short jobs": ShortJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),

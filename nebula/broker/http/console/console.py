@@ -10,7 +10,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from inspect import isawaitable
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 from urllib.parse import parse_qs, unquote, urlsplit
 
 from twisted.internet.defer import Deferred, gatherResults
@@ -100,6 +100,7 @@ from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NebulaError, NodeName, Offset
 
+T = TypeVar("T")
 MAX_SEARCHES = 4
 EARLY_PATHS = frozenset(("cluster", "me", "stop", "nodes", "raft", "map", "events", "history", "timeline", "chaos"))
 """The paths that a node serves before it has caught up, because they help to find out why it has not."""
@@ -434,9 +435,7 @@ class PathHandlers:
         self._identity, self._wall_ms, self._failures = identity, wall_ms, failures
         calls = links.peer_calls
         self._groups = GroupHandlers(
-            snapshot,
-            lambda node, call, name: with_timeout(turns.clock, PAGE_S, calls.ask(node, call, name)),
-            group_details,
+            snapshot, lambda node, call, name: _within_page_time(turns, calls.ask(node, call, name)), group_details
         )
         health = ClusterAssessment(snapshot, links, events.gone)
         self._cluster = ClusterHandlers(snapshot, health)
@@ -536,7 +535,14 @@ class PathHandlers:
         return response
 
     async def _job_page(self, name: str, query: Query, reader: Caller) -> JobsResponse:
-        return await self._jobs.page(await self._group(name, query, reader), query, reader)
+        try:
+            group = await self._group(name, query, reader)
+        except BadRequest as refused:
+            if refused.status != 404:
+                raise
+            await self._failures.require_coordinator(name)
+            group = await self._group(name, query, reader)
+        return await self._jobs.page(group, query, reader)
 
     def _overview(self, reader: Caller) -> ClusterResponse:
         snapshot = self._snapshot
@@ -561,6 +567,13 @@ class PathHandlers:
                 f"There is no node {unknown[0]!r}." if unknown else "Specify a node.", f"The nodes are {known}."
             )
         return names
+
+
+def _within_page_time(turns: Turns, call: Deferred[T]) -> Deferred[T]:
+    """Time out without cancelling the call, whose handler may run on this node."""
+    waiting: Deferred[T] = Deferred()
+    call.chainDeferred(waiting)
+    return with_timeout(turns.clock, PAGE_S, waiting)
 
 
 async def mirrors(statuses: MirrorStatuses, query: Query) -> MirrorsResponse:

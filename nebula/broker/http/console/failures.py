@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from nebula.broker.coordinators.lag import ROUND_S
 from nebula.broker.failures.calls import LetterCount
@@ -17,7 +18,7 @@ from nebula.broker.http.console.responses.groups import (
     GroupResponse,
     JobError,
 )
-from nebula.broker.http.console.tables import table
+from nebula.broker.http.console.tables import BadRequest, table
 from nebula.broker.http.source import Query
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
@@ -37,6 +38,7 @@ class FailureHandlers:
 
     def __init__(self, counts: FailureCounts, authorizer: Authorizer, shows_values: bool) -> None:
         self._counts, self._may, self._shows_values = counts, authorizer.may, shows_values
+        self.require_coordinator = partial(require_coordinator, counts)
 
     async def letters_by_group(self) -> Callable[[str], int | None]:
         """A function that gives a group's dead letters. It gives None for 0 if some partition is not counted."""
@@ -105,6 +107,12 @@ class FailureHandlers:
         for each in counts:
             sums[each.topic] += each.letters
         return [{"topic": name, "letters": count} for name, count in sorted(sums.items()) if self._sees(reader, name)]
+
+
+async def require_coordinator(counts: FailureCounts, group: str) -> None:
+    """:raises BadRequest: no node has loaded the group's state, so the group would seem not to exist."""
+    if await counts.committed_retries(group) is None:
+        raise BadRequest(f"The coordinator of the group {group!r} is unavailable.", "Try again in a few seconds.", 503)
 
 
 def _errors(counts: Iterable[LetterCount]) -> list[DeadLetterError]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import suppress
 from functools import partial
 
 from twisted.internet.defer import TimeoutError
@@ -193,8 +192,10 @@ class GroupHandlers:
         others = sorted(self._snapshot.reporting - {coordinator}, reverse=True)
         while found is None and others:  # the group, or its coordinator, may be newer than the snapshot
             coordinator = others.pop()
-            with suppress(NebulaError, TimeoutError):
+            try:
                 found = await self._ask(coordinator, call, name)
+            except (NebulaError, TimeoutError) as error:
+                is_silent |= isinstance(error, TimeoutError)
         if coordinator is None or found is None:
             if is_silent or self._lacks_coordinator(name):
                 raise BadRequest(f"The coordinator of the group {name!r} is unavailable.", "Run `nebula doctor`.", 503)

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import Mock
 
-from twisted.internet.defer import maybeDeferred
+from twisted.internet.defer import Deferred, maybeDeferred
 
 from nebula import wire
 from nebula.broker.http.console.calls import count_jobs, describe_queue_limits, read_jobs
@@ -13,6 +14,7 @@ from nebula.broker.http.console.partition_search import PartitionSearcher
 from nebula.broker.http.console.queues import QueueCounter
 from nebula.broker.http.console.tables import BadRequest
 from nebula.broker.schedules import steering
+from nebula.cluster.groups import GroupError
 from nebula.records.committed_progress import metadata_of
 from nebula.records.committed_retries import CommittedRetry, encode_retries
 from nebula.records.retries import RetryOwner, RetryState
@@ -20,6 +22,7 @@ from nebula.records.schedules import Schedule
 from nebula.wire import errors
 from tests.broker.http.console.test_console import ConsoleCase
 from tests.broker.http.nodes import ALICE, ROOT, SECURED, allow_all_but, allow_only, append, finish
+from tests.broker.http.responses import unlike
 from tests.support.simulator.threads import JobsAtOnce
 
 TIER = "quick"
@@ -102,6 +105,7 @@ class QueueTests(JobCase):
         self.assertEqual(self.listed(error="503"), "retrying 0, dead 3")
         self.assertEqual(self.listed(error="=HTTP #", state="retrying"), "retrying 1, retrying 0")
         page = self.page()
+        self.assertEqual(unlike("jobs/NAME", page), [])
         self.assertEqual(page["counts"], {"running": 0, "retrying": 3, "dead": 3, "ready": 2})
         self.assertEqual(
             [(row["filter"], row["jobs"]) for row in page["errors"]], [("=HTTP #", 2), ("=timeout", 1)] * 2
@@ -122,6 +126,14 @@ class QueueTests(JobCase):
         page = self.page()
         self.assertIsNone(page["counts"]["retrying"])
         self.assertIn("The retrying jobs in __schedules.retry.g-0 are missing", page["incomplete"])
+
+    def test_a_slow_or_loading_coordinator(self):
+        """If this failed, a list during a failover would end in a traceback, or deny that the group exists."""
+        self.patch(self.node.groups.retries, "scheduled", lambda _group: Deferred())
+        self.assertEqual(self.assertRaises(BadRequest, self.page).status, 503)
+        self.patch(self.node.groups, "shards", list)
+        self.patch(self.node.groups, "shard_of", Mock(side_effect=GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS)))
+        self.assertEqual(self.assertRaises(BadRequest, self.page).status, 503)
 
     def test_contents_need_read(self):
         """If this failed, a list or a filter would reveal records to a user who may not read them."""

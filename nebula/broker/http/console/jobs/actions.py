@@ -12,6 +12,7 @@ from attrs import define
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.failures.service import FailureCounts
+from nebula.broker.http.console.failures import require_coordinator
 from nebula.broker.http.console.internal_calls import InternalCalls, with_retries
 from nebula.broker.http.console.jobs.listing import parse_selection, require_level
 from nebula.broker.http.console.record_actions import RecordActions
@@ -90,6 +91,7 @@ class JobActions:
                 return await ask_for_step(self._cluster, name, action, jobs, last)
             except TopicNotWritable as refused:
                 raise BadRequest(f"The retries of {name} cannot be changed: {refused}.", "", 409) from refused
+        await require_coordinator(self._failures, name)
         if (group := await self._calls.group(name, current=True)) is None:
             raise BadRequest(f"There is no group {name!r}.", "", 404)
         if group.get("protocol") == "share":
