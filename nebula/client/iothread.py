@@ -16,6 +16,7 @@ import selectors
 import socket
 import threading
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -296,6 +297,8 @@ class SocketLink:
         self._dialer: Dialer | None = None
         self._socket: socket.socket | None = None
         self._lent: LentSocket | None = None
+        self._last_lent: Callable[[], LentSocket | None] = lambda: None
+        """A weak reference. A blocked event loop may still watch the descriptor after a short loan has ended."""
         self._handshaking = False
         self._out: deque[Buffer] = deque()
         self._mask = 0
@@ -411,6 +414,8 @@ class SocketLink:
         if self._lent is None:
             self._unwatch()
             self._lent = LentSocket(self._socket)
+            if self in self._thread.short_loans:
+                self._last_lent = weakref.ref(self._lent)
             self._thread.lent_sockets.add(self._socket)
         return self._lent
 
@@ -454,11 +459,11 @@ class SocketLink:
     def _drop(self) -> None:
         if self._socket is not None:
             self._unwatch()
-            if self._lent is None:
+            if (lent := self._lent or self._last_lent()) is None:
                 self._socket.close()
             else:
                 self._thread.lent_sockets.discard(self._socket)
-                self._lent.shut_down()
+                lent.shut_down()
             self._socket = self._lent = None
 
     def _watch(self, mask: int, call: Any) -> None:

@@ -1,10 +1,14 @@
 """The result that a caller gets when its wait for the I/O thread ends early."""
 
 import asyncio
+import socket
+import threading
+from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import aio, iothread
+from nebula.client.core.connections.network import Address
 from nebula.client.core.loop import Promise
 from nebula.errors import ClientClosed, DeliveryUnknown, InvalidRecord
 from tests.client.server import Server
@@ -40,6 +44,21 @@ class WaitTests(SynchronousTestCase):
         self.thread.stop()
         self.assertEqual(unwanted, ["records"])
         self.assertRaises(ClientClosed, self.thread.wait, self.promise, 60, Promise.cancel)
+
+    def test_a_descriptor_outlasts_its_loan(self):
+        """If this failed, an event loop that was blocked during a loan could watch the number of another socket."""
+        address = Address(*self.enterContext(socket.create_server(("127.0.0.1", 0))).getsockname())
+        opened, links = threading.Event(), []
+        self.thread.submit(lambda: links.append(self.thread.connect(address, SimpleNamespace(opened=opened.set), 60)))
+        self.assertTrue(opened.wait(60))
+        with self.thread.turn:
+            self.thread.short_loans[links[0]] = 0.0
+            sock, lent = links[0]._socket, links[0].lend()
+            links[0].take_back()
+            links[0].close()
+        self.assertEqual(sock.fileno(), lent.descriptor)
+        del lent
+        self.assertEqual(sock.fileno(), -1)
 
 
 class AsyncioFutureTests(SynchronousTestCase):
