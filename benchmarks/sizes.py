@@ -9,6 +9,13 @@
 
 Each line is one step: its time, the processor time of all nodes,
 and the longest that one of them let a small request wait meanwhile.
+
+    python benchmarks/sizes.py limits [--counts acls,tokens] [--scale 0.1]
+
+tries the largest counts of docs/limits.md on one node, at a tenth and at their full size, where it also checks the
+refusal of one more. It reports the node's CPU time, the growth of its memory, and its longest turn in CPU time.
+Recording the turns is part of the CPU time. The exit status is 1 if a count fails, or costs more than twelve times its
+tenth. All counts together need 3 GB of memory.
 """
 
 from __future__ import annotations
@@ -29,6 +36,8 @@ from threading import Event, Thread
 from urllib.request import Request, urlopen
 
 from many_partitions import PATIENCE_S, cpu_s
+from peers.limits.report import try_limits
+from peers.limits.trials import TRIALS
 
 from nebula import NebulaClient
 from nebula.model import TopicPartition
@@ -384,8 +393,14 @@ if __name__ == "__main__":
         "connections": (connections, 5000),
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("what", choices=SIZES)
+    parser.add_argument("what", choices=[*SIZES, "limits"])
     parser.add_argument("--size", type=int)
+    parser.add_argument("--counts", default=",".join(TRIALS), help="for limits; default: %(default)s")
+    parser.add_argument("--scale", default=1.0, type=float, help="for limits: multiplies the counts")
     given = parser.parse_args()
+    if given.what == "limits":
+        if given.size or not 0.01 <= given.scale <= 1 or not set(given.counts.split(",")) <= TRIALS.keys():
+            parser.error(f"limits takes a --scale from 0.01 to 1, and these --counts: {', '.join(TRIALS)}")
+        sys.exit(0 if try_limits(given.counts.split(","), given.scale) else 1)
     measure, usual = SIZES[given.what]
     measure(given.size or usual)

@@ -1,0 +1,6 @@
+"""The parts of `benchmarks/sizes.py limits`.
+
+- `node`: a node whose steps are measured;
+- `trials`: the steps that reach each count of docs/limits.md, use it, and exceed it;
+- `report`: runs each trial at two sizes, and compares their costs.
+"""
