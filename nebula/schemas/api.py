@@ -9,8 +9,8 @@ A client that may read a schema may also read those that it refers to.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from itertools import islice
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse, islice
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from attrs import define
@@ -55,6 +55,8 @@ MAX_TOTAL_SCHEMA_BYTES, MAX_SUBJECTS = 128 << 20, 50_000
 Every node holds them in memory."""
 MAX_LISTED_BYTES = 32 << 20
 """The maximum bytes of schemas in one response, which is built without yielding to the reactor."""
+SUBJECTS_PER_TURN = 500
+"""The subjects that a listing examines in two or three milliseconds."""
 HIGHEST = (1 << 31) - 1
 ROUTES = {
     "GET schemas": "schemas", "GET schemas/types": "types", "GET schemas/ids/*": "by_id",
@@ -129,6 +131,8 @@ class RegistryCall:
     _request: RegistryRequest
     _level: Level = NEWEST
     """The cluster's finalized level."""
+    _rest: Callable[[], Awaitable[None]] | None = None
+    """Lets other requests run during a long listing."""
 
     def __attrs_post_init__(self) -> None:
         self._name, self._arguments, self._named_context = self._request.route()
@@ -190,10 +194,7 @@ class RegistryCall:
             raise RegistryRefusal(
                 42208, f"The specified subject '{subject[:MAX_SUBJECT_LENGTH]}' is not a valid subject."
             )
-        if (
-            len(self._store.subjects) + len(self._store.settings) >= MAX_SUBJECTS
-            and subject not in self._store.subjects
-        ):
+        if len(self._store.names) >= MAX_SUBJECTS and subject not in self._store.names and subject not in ("", GLOBAL):
             raise RegistryRefusal(42205, "The registry is full. Delete subjects with permanent=true.")
 
     def _require_permission(self, operation: str, subject: str) -> None:
@@ -323,23 +324,25 @@ class SubjectCall(RegistryCall):
             if (each.deleted if only else deleted or not each.deleted) and self._sees(each.subject)
         ]
 
-    def _subjects_with_prefix(self, usual: str) -> list[str]:
+    async def _subjects_with_prefix(self, usual: str) -> AsyncIterator[str]:
+        """The subjects with the requested prefix, in order. Others may be registered or deleted meanwhile."""
         context, start = context_of(
             self._qualify_subject(self._query_parameter("subjectPrefix", "" if self._named_context else usual))
         )
-        named = ((subject, *context_of(subject)) for subject in sorted(self._store.subjects))
-        return [subject for subject, within, name in named if context in ("*", within) and name.startswith(start)]
+        for count, subject in enumerate(sorted(self._store.subjects), 1):
+            if count % SUBJECTS_PER_TURN == 0 and self._rest is not None:
+                await self._rest()
+            within, name = context_of(subject)
+            if context in ("*", within) and name.startswith(start) and subject in self._store.subjects:
+                yield subject
 
     async def _types(self) -> Any:
         return list(KINDS)
 
     async def _schemas(self) -> Any:
         first = -1 if self._flag("latestOnly") else 0
-        found = (
-            each
-            for subject in self._subjects_with_prefix("")
-            for each in self._shown(self._store.versions(subject, True))[first:]
-        )
+        subjects = [each async for each in self._subjects_with_prefix("")]
+        found = (each for subject in subjects for each in self._shown(self._store.versions(subject, True))[first:])
         page = self._page(found, 1000)
         if sum(each.size for each in page) > MAX_LISTED_BYTES:
             raise RegistryRefusal(
@@ -382,8 +385,10 @@ class SubjectCall(RegistryCall):
         return self._page({"subject": subject, "version": version} for subject, version in found)
 
     async def _subjects(self) -> Any:
-        found = [each for each in self._subjects_with_prefix(":*:") if self._shown(self._store.subjects[each].values())]
-        return self._page(each for each in found if not (self._flag("deletedOnly") and self._store.versions(each)))
+        found = [
+            each async for each in self._subjects_with_prefix(":*:") if self._shown(self._store.subjects[each].values())
+        ]
+        return self._page(filterfalse(self._store.versions, found) if self._flag("deletedOnly") else found)
 
     async def _versions(self, argument: str) -> Any:
         found = self._all(self._subject(argument, "DESCRIBE"), self._flag("deleted") or self._flag("deletedOnly"))

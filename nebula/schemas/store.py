@@ -6,6 +6,7 @@ A subject in another context than the default one is named `:.context:subject`. 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from hashlib import md5
 from typing import Any, NamedTuple
@@ -127,6 +128,8 @@ class SchemaStore:
         self.settings: dict[tuple[str, str], dict[str, Any]] = {}
         """Configs and modes, keyed by CONFIG or MODE and the subject (empty for the whole registry);
         contexts, by CONTEXT and name."""
+        self.names = Counter[str]()
+        """The subjects and contexts that have versions or settings, with the number of these."""
         self.last_ids: dict[str, int] = {}
         """The highest that each context ever had."""
         self.size = 0
@@ -163,7 +166,7 @@ class SchemaStore:
         elif kind == "SCHEMA":
             self._remove(subject, version)
         elif kind in ("CONFIG", "MODE", "CONTEXT"):
-            self.settings.pop((kind, subject), None)
+            self._count(subject, (source is not None) - (self.settings.pop((kind, subject), None) is not None))
             if source is not None:
                 self.settings[kind, subject] = source
         elif source is None:
@@ -177,12 +180,18 @@ class SchemaStore:
         elif kind == "NOOP" and subject == qualified_subject(context, LAST_ID):
             self.last_ids[context] = max(self.last_ids.get(context, 0), int(source["id"]))
 
+    def _count(self, name: str, change: int) -> None:
+        self.names[name] += change
+        if not self.names[name] or name in ("", GLOBAL):
+            del self.names[name]
+
     def _put(self, new: SchemaVersion) -> None:
         self._remove(new.subject, new.version)
         context = context_of(new.subject)[0]
         self.subjects.setdefault(new.subject, {})[new.version] = new
         self.last_ids[context] = max(self.last_ids.get(context, 0), new.id)
         self.size += new.size
+        self._count(new.subject, 1)
         for key in _lookup_keys(new):
             self._referrers.setdefault(key, {})[new.subject, new.version] = None
 
@@ -191,6 +200,7 @@ class SchemaStore:
         if old is None:
             return
         self.size -= old.size
+        self._count(subject, -1)
         if not self.subjects[subject]:
             del self.subjects[subject]
         for key in _lookup_keys(old):

@@ -435,7 +435,7 @@ class RegistrationTests(RegistryCase):
         self.ask("PUT config/a", NONE)
         sale = {"schema": json.dumps(SALE), "references": reference("a")}
         for module, limit, reached, code in (
-            (api, "MAX_SUBJECTS", 2, NOT_PERMITTED),
+            (api, "MAX_SUBJECTS", 1, NOT_PERMITTED),
             (api, "MAX_TOTAL_SCHEMA_BYTES", self.ask.store.size - 1, NOT_PERMITTED),
             (api, "HIGHEST", 2, NOT_PERMITTED),
             (store, "MAX_IMPORTS", 0, INVALID_SCHEMA),
@@ -449,6 +449,27 @@ class RegistrationTests(RegistryCase):
         self.assertEqual(self.ask.register("a", "int"), (3, 3))
         self.patch(api, "MAX_LISTED_BYTES", self.ask.store.size - 1)
         self.assertEqual((self.ask("GET schemas"), len(self.ask("GET schemas?limit=2"))), (TOO_LARGE, 2))
+
+    def test_a_subject_counts_once(self):
+        """If this failed, subjects with configs would fill the registry early, or a full one would refuse configs."""
+        self.patch(api, "MAX_SUBJECTS", 2)
+        for path in ("config/a", "config/b", "config", "config/b"):
+            self.assertEqual(self.ask(f"PUT {path}", NONE), NONE)
+        self.assertEqual((self.ask.register("b", "int"), self.ask("PUT config/c", NONE)), ((3, 1), NOT_PERMITTED))
+        self.assertEqual((self.ask("DELETE subjects/b"), self.ask("DELETE subjects/b?permanent=true")), ([1], [1]))
+        self.assertEqual(self.ask("PUT config/c", NONE), NONE)
+
+    def test_a_listing_yields(self):
+        """If this failed, a listing of many subjects would stall the node, or fail if one is deleted meanwhile."""
+
+        async def rest():
+            self.ask.store.apply(*self.ask.store.record("SCHEMA", "b", None, 1))
+
+        self.patch(api, "SUBJECTS_PER_TURN", 2)
+        self.assertEqual([self.ask.register(name, "int") for name in "bc"], [(3, 1)] * 2)
+        request = api.RegistryRequest("GET", ["subjects"], {}, "")
+        call = request.handler(self.ask.store, None, self.ask, request, rest=rest)
+        self.assertEqual(self.successResultOf(call.answer()), ["a", "c"])
 
     def test_a_config_can_be_written_as_it_was_read(self):
         """If this failed, a tool that copies configs between registries would be refused, or set another level."""

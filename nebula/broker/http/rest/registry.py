@@ -34,6 +34,7 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.schema_topic import AGAIN_S, SchemaTopic
 from nebula.broker.process.clock import DatedClock, Timer, pause, with_timeout
+from nebula.broker.process.turns import Turns
 from nebula.broker.services.service import NodeService
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.configs import FENCED, effective_config, is_being_promoted
@@ -185,6 +186,7 @@ class SchemaRegistry(NodeService):
         self._clock, self._caller, self._in_thread = clock, caller, in_thread
         self.processes = self._parser, self._decoder = TaskProcess(remembers=True), TaskProcess()
         """Separate processes, so that a search through invalid records cannot keep a producer from starting."""
+        self._turns = Turns(clock)
         self._deciding = DeferredLock()
         self._waiting = 0
         self._shunned: dict[str, float] = {}
@@ -232,6 +234,7 @@ class SchemaRegistry(NodeService):
             CallerPermissions(self._authorizer, caller),
             request,
             self._cluster.state.level,
+            self._turns.next,
         )
 
     def _parse(self, *task: Any) -> Awaitable[Any]:
