@@ -19,6 +19,7 @@ from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.cluster.groups import Committed
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings, ConsumerHeartbeat
 from nebula.cluster.groups.offsets import GroupOffsets
+from nebula.cluster.groups.rebalances import EpochHistory, RebalanceLog
 from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings, ShareHeartbeat
 from nebula.cluster.producers import AbortedTransaction
 from nebula.cluster.shares import SharePartition, ShareSettings
@@ -128,6 +129,27 @@ class CoordinatorTests(SynchronousTestCase):
 
         for prepare in (partial(consumer, True), partial(consumer, False), share):
             self.assertLess(growth(prepare, 10), CONSTANT)
+
+    def test_a_member_joins_and_leaves(self) -> None:
+        """If this failed, each join and each leave would go through all members."""
+
+        def prepare(size: int, **wanted) -> Action:
+            host, history = host_with(1), EpochHistory(RebalanceLog())
+            group = consumers(host, size, **wanted)
+            history.remember(group)
+
+            def join_and_leave() -> None:
+                join = ConsumerHeartbeat("new", 0, rebalance_ms=1000, owned=frozenset(), **wanted)
+                for request, members in ((join, size + 1), (ConsumerHeartbeat("new", -1), size)):
+                    group.heartbeat(request, host.time, [].append)
+                    history.observe(group, host.time)
+                    self.assertEqual(len(group.members), members)
+
+            join_and_leave()  # the next assignment then waits for its interval
+            return join_and_leave
+
+        for wanted in ({"pattern": "t.*"}, {"topics": frozenset({"t0"})}):
+            self.assertLess(growth(partial(prepare, **wanted), 20), 1.05)
 
     def test_what_members_read(self) -> None:
         """If this failed, a description of a group would cost members times topics."""

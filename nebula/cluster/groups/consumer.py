@@ -268,13 +268,19 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
             return False
         self._share_topics(member)
         if topics | found != self.subscription(member):
-            self._changed, self._seen_version = True, -1
+            self._changed = True
+            if topics or found or self._may_have_own_topics(member):
+                self._seen_version = -1
             self._drop_unsubscribed(member)
         if assignor != member.assignor and not self._changed:
             before = preferred(assignor if each is member else each.assignor for each in self.roster)
             self._changed = before != self.assignor
         self._drop_patterns()
         return True
+
+    def _may_have_own_topics(self, member: ConsumerMember) -> bool:
+        other = next((each for each in reversed(self.roster.members.values()) if each is not member), None)
+        return other is None or (other.topics, other.pattern) != (member.topics, member.pattern)
 
     def _share_topics(self, member: ConsumerMember) -> None:
         """Members with the same list share one set: then it is united and assigned once, however many they are."""
@@ -358,8 +364,12 @@ class ConsumerGroup(AssignedGroup[ConsumerHeartbeat, ConsumerMember, TopicIdPart
         self._journal.write(lambda _failed: None)
 
     def _drop_patterns(self) -> None:
-        used = {member.pattern for member in self.roster} if self.patterns else set()
-        for pattern in [pattern for pattern in self.patterns if pattern not in used]:
+        unused = dict(self.patterns)
+        for member in self.roster:
+            unused.pop(member.pattern, None)
+            if not unused:
+                break
+        for pattern in unused:
             del self.patterns[pattern]
             self._mark_unsaved(pattern, RecordKind.PATTERN)
 

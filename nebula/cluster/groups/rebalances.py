@@ -114,7 +114,7 @@ class SeenEpoch:
     """A group's state when it was last observed."""
 
     epoch: int
-    members: frozenset[AssignedMember[Any]]
+    members: int
     topics_hash: int
     rebalance: Rebalance | None = None
     """The rebalance in progress, if any."""
@@ -129,24 +129,30 @@ class EpochHistory:
 
     def remember(self, group: AnyAssignedGroup) -> None:
         """The group was loaded as it is."""
-        self._seen[group] = SeenEpoch(group.epoch, frozenset(group.roster), group.topics_hash)
+        group.roster.take_changes()
+        self._seen[group] = SeenEpoch(group.epoch, len(group.roster), group.topics_hash)
 
     def observe(self, group: AnyAssignedGroup, now: float) -> None:
         """Update the history after a change of the group."""
         seen = self._seen.get(group)
         if seen is None:  # a new one; members of the classic protocol were there before it
-            before = frozenset(member for member in group.roster if member.speaks_classic)
-            seen = self._seen[group] = SeenEpoch(group.epoch - 1, before, group.topics_hash)
-        if group.epoch != seen.epoch:
-            self._changed(group, seen, now)
+            fresh = [member for member in group.roster.take_changes()[0] if not member.speaks_classic]
+            seen = self._seen[group] = SeenEpoch(group.epoch - 1, len(group.roster) - len(fresh), group.topics_hash)
+            self._changed(group, seen, fresh, [], now)
+        elif group.epoch != seen.epoch:
+            self._changed(group, seen, *group.roster.take_changes(), now)
         if seen.rebalance is not None and group.state in ("Stable", "Empty"):
             self._log.end(seen.rebalance, len(group.members), now)
             seen.rebalance = None
 
-    def _changed(self, group: AnyAssignedGroup, seen: SeenEpoch, now: float) -> None:
-        members = frozenset(group.roster)
-        gone = sorted(seen.members - members, key=lambda member: member.member_id)
-        fresh = sorted(members - seen.members, key=lambda member: member.member_id)
+    def _changed(
+        self,
+        group: AnyAssignedGroup,
+        seen: SeenEpoch,
+        fresh: list[AssignedMember[Any]],
+        gone: list[AssignedMember[Any]],
+        now: float,
+    ) -> None:
         reasons = [_gone(group, member, now) for member in gone]
         reasons += [
             (Cause.JOINED, f"new member {_display_name(member)} from {member.client_host.lstrip('/')}")
@@ -158,10 +164,10 @@ class EpochHistory:
             reasons = [(Cause.OTHER, text)]
         if seen.rebalance is None:
             cause, text = reasons.pop(0)
-            seen.rebalance = self._log.begin(group.name, seen.epoch, len(seen.members), cause, text, now)
+            seen.rebalance = self._log.begin(group.name, seen.epoch, seen.members, cause, text, now)
         for _cause, text in reasons:
             seen.rebalance.note(text)
-        seen.epoch, seen.members, seen.topics_hash = group.epoch, members, group.topics_hash
+        seen.epoch, seen.members, seen.topics_hash = group.epoch, len(group.roster), group.topics_hash
 
 
 def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:

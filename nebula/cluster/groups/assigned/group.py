@@ -160,8 +160,9 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
             return "Empty"
         if self.epoch != self.assignment_epoch:
             return "Assigning"
-        stable = ReconciliationState.STABLE
-        is_reconciled = all(member.state is stable and member.epoch == self.assignment_epoch for member in self.roster)
+        # Members tend to reconcile in the order in which they joined, so the newest ends the search soonest.
+        stable, members = ReconciliationState.STABLE, reversed(self.roster.members.values())
+        is_reconciled = all(member.state is stable and member.epoch == self.assignment_epoch for member in members)
         return "Stable" if is_reconciled else "Reconciling"
 
     def ends_at(self, member: AnyMember) -> float:
@@ -343,8 +344,14 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         self._account_memory(-member.nbytes, member.client_host)
         self._set_target(member.member_id, None)
         self._mark_unsaved(member.member_id, *self.kinds.of_member)
-        self._changed, self._seen_version = True, -1
+        self._changed = True
+        if self._may_have_own_topics(member):
+            self._seen_version = -1
         self._wake_by(0.0)
+
+    def _may_have_own_topics(self, member: AnyMember) -> bool:
+        """Whether the group's topics may differ with and without this member."""
+        return True
 
     # ── assignments ─────────────────────────────────────────────────────────────────────────────────────────────────
 

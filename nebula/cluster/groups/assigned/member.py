@@ -122,6 +122,8 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
         self.members: dict[str, AnyMember] = {}
         self._static: dict[str, str] = {}
         """Member ids by instance id."""
+        self._changes: set[AnyMember] = set()
+        """The members that were either added or removed since `take_changes`."""
 
     def __len__(self) -> int:
         return len(self.members)
@@ -137,6 +139,8 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
 
     def add(self, member: AnyMember) -> None:
         """Add a member, or take note of its instance id and partitions, which were read from the log."""
+        if member.member_id not in self.members:
+            self._changes ^= {member}
         self.members[member.member_id] = member
         if member.instance_id is not None:
             self._static[member.instance_id] = member.member_id
@@ -145,9 +149,16 @@ class AssignedRoster(ABC, Generic[AnyMember, AnyUnit]):
     def remove(self, member: AnyMember) -> None:
         """Remove a member. Others may have its partitions now."""
         del self.members[member.member_id]
+        self._changes ^= {member}
         if member.instance_id is not None and self._static.get(member.instance_id) == member.member_id:
             del self._static[member.instance_id]
         self._release(member, member.held())
+
+    def take_changes(self) -> tuple[list[AnyMember], list[AnyMember]]:
+        """Return the members that were added since the previous call, and those that were removed, ordered by ID."""
+        changes, self._changes = sorted(self._changes, key=lambda member: member.member_id), set()
+        added = [member for member in changes if self.get(member.member_id) is member]
+        return added, [member for member in changes if self.get(member.member_id) is not member]
 
     def rename(self, member: AnyMember, member_id: str) -> None:
         """Give a static member a new id. It keeps its partitions."""
