@@ -221,6 +221,15 @@ class AccessTests(StateTestCase):
         self.apply(tokens.EndToken("b", 150, 150))
         self.assertEqual([(each.id, each.ends_ms) for each in self.state.access.tokens.rows.values()], [("c", 200)])
 
+    def test_an_ended_token_makes_room(self):
+        """If this failed, an owner's count would keep tokens that have ended, and nodes could disagree on a refusal."""
+        self.patch(tokens, "MAX_EACH", 1)
+        self.apply(token("a"), tokens.EndToken("a", 10, 0), token("b", made_ms=10), tokens.EndToken("b", 0, 0))
+        self.apply(token("c"), SetCredential("u", "a", 1, "", "", ""), DropCredential("u", "a"), token("d"))
+        self.apply(tokens.EndToken("d", 150, 0))
+        self.assert_refused(token("e", made_ms=149))
+        self.apply(token("e", made_ms=150))
+
     def test_join_tokens_are_revoked_and_displaced(self):
         """If this failed, a revoked token would still hand out the cluster's secret."""
         self.patch(tokens, "MAX_JOIN_TOKENS", 2)

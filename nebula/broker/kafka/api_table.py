@@ -458,6 +458,8 @@ class Calls:
             return call_authorized(call.needs, answered, CheckedRequest(authorizer, caller, version, body, call.rows))
 
         answer = judged if call.needs and authorizer.enabled else answered
+        if call.rows.encoding_units:
+            return Deferred.fromCoroutine(call.rows.encode_in_slices(self._turns, call.kafka_name, request, answer))
         return call.rows.in_slices(self._turns, request, answer) if call.rows.slice else answer(request.body)
 
 

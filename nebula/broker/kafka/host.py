@@ -237,7 +237,7 @@ class ServiceHost:
             MetadataApi(
                 cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns
             ),
-            TopicApi(cluster, authorizer, quotas, topics, self.settings),
+            TopicApi(cluster, authorizer, quotas, topics, self.settings, self.turns),
             ConfigApi(cluster, authorizer, groups, listeners, self.settings, self.operations, self.wall_ms),
             ClusterApi(
                 cluster,
@@ -249,10 +249,10 @@ class ServiceHost:
                 partial(is_quorum_lost, cluster, self.replicas),
             ),
             CoordinatorApi(cluster, partitions, topics, groups, self.transactions),
-            AclApi(cluster, authorizer),
-            QuotaApi(cluster, quotas),
+            AclApi(cluster, authorizer, self.turns),
+            QuotaApi(cluster, quotas, self.turns),
             UserApi(cluster, self.turns),
-            TokenApi(cluster, authorizer, self.tokens, self.wall_ms),
+            TokenApi(cluster, authorizer, self.tokens, self.wall_ms, self.turns),
             GroupApi(authorizer, groups),
             OffsetApi(cluster, partitions, authorizer, groups, self.transactions, self.wall_ms, self.turns),
             AssignedGroupApi(cluster, authorizer, topics, groups, self.shares, patterns, internal_topics),

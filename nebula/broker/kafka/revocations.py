@@ -92,6 +92,7 @@ class Revocations:
         self._authorizer = authorizer
         self._were_acls_checked = False
         self._version: object = None
+        self._acl_version = 0
         self._rules: set[Rule] = set()
         self._quotas: dict[Entity, dict[str, float]] = {}
 
@@ -102,10 +103,11 @@ class Revocations:
         quotas: list[Entity] = []
         if self._version != (access.version, access.acls.version):
             self._version = access.version, access.acls.version
+            quotas = access.quotas.update_copy(self._quotas)
+        if self._acl_version != access.acls.version:
+            self._acl_version, changed = access.acls.version, self._rules ^ access.acls.rules
             # Only a removed rule that allows, and a new rule that denies, can take a permission away.
-            rules = [rule for rule in self._rules ^ access.acls.rules if rule.allow == (rule in self._rules)]
-            before, now = self._quotas, access.quotas.rows
-            quotas = [entity for entity in before.keys() | now.keys() if before.get(entity) != now.get(entity)]
-            self._rules, self._quotas = set(access.acls.rules), dict(now)
+            rules = [rule for rule in changed if rule.allow == (rule in self._rules)]
+            self._rules ^= changed
         were_checked, self._were_acls_checked = self._were_acls_checked, self._authorizer.enabled
         return Revocation(self._cluster, changed_topics, rules, quotas, were_checked != self._were_acls_checked)

@@ -20,7 +20,8 @@ from twisted.logger import Logger
 
 from nebula import wire
 from nebula.broker.kafka.refusals import CallRefused, CloseConnection, code_of, message_of
-from nebula.broker.process.turns import Turns
+from nebula.broker.process.turns import Pace, Turns
+from nebula.model import Buffer
 from nebula.wire import errors
 
 MAX_CONCURRENT_ROWS = 50
@@ -84,9 +85,15 @@ def all_done(steps: Iterable[Coroutine[Any, Any, None]]) -> Deferred[list[None]]
     return gatherResults([Deferred.fromCoroutine(step) for step in steps], consumeErrors=True)
 
 
-async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], refuse: Refuse) -> list[Any]:
+async def each_row(
+    asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], refuse: Refuse, turns: Turns | None = None
+) -> list[Any]:
     """Run `act` on each row and return the response rows in order.
-    `act` may return extra fields; an exception fails only its row."""
+    `act` may return extra fields; an exception fails only its row.
+
+    With `turns`, the rows of a long request run in time slices. Those of a short one all begin at once, so that the
+    connection's next request cannot precede them.
+    """
     rows: list[Any] = [None] * len(asked)
     left = enumerate(asked)
 
@@ -96,16 +103,40 @@ async def each_row(asked: Sequence[Any], act: Callable[[Any], Awaitable[Any]], r
                 rows[at] = {**refuse(row, 0, None), **(await act(row) or {})}
             except Exception as error:  # `code_of` logs unexpected ones
                 rows[at] = refuse(row, code_of(error), message_of(error))
+            if turns is not None and len(asked) > MAX_CONCURRENT_ROWS:
+                await turns.changes.wait_for_slice()
 
     await all_done(work() for _ in range(min(MAX_CONCURRENT_ROWS, len(asked))))
     return rows
+
+
+async def encode_list(pace: Pace, api: str, version: int, field: str, rows: Iterable[tuple[Any, int]]) -> Any:
+    """Return a list for a response, encoded in slices if it is long.
+    `rows` yields each row with the units of `pace` that it costs."""
+    count, data, part = 0, list[Buffer](), []
+    for row, units in rows:
+        count += 1
+        part.append(row)
+        if pace.spend(units):
+            data += wire.encode_rows(wire.NUMBERS[api], version, field, part).data
+            part = []
+            await pace.rest()
+    if not data:
+        return part
+    return wire.Encoded(count, [*data, *wire.encode_rows(wire.NUMBERS[api], version, field, part).data])
 
 
 class Rows:
     """Describes where the rows are in an API's request and response."""
 
     def __init__(
-        self, asked: str, answered: str, *named: str, refuse: Refuse | None = None, in_slices: int = 0
+        self,
+        asked: str,
+        answered: str,
+        *named: str,
+        refuse: Refuse | None = None,
+        in_slices: int = 0,
+        encoding_units: int = 0,
     ) -> None:
         """:param asked: the request field with the list; several names separated by spaces if it depends on the
         version.
@@ -113,10 +144,11 @@ class Rows:
         :param named: the fields that identify a row, which the response echoes.
         :param refuse: builds an error row, if it needs more than those fields.
         :param in_slices: rows per slice, one or two milliseconds of work; 0 disables slicing.
+        :param encoding_units: the units of `Pace` for a response row, if only the encoding is sliced.
         """
         self.asked, self.answered, self.named = asked.split(), answered, named
         self.refuse = refuse or echoing_row(*named)
-        self.slice = in_slices
+        self.slice, self.encoding_units = in_slices, encoding_units
 
     def listed(self, body: Any) -> tuple[str, Sequence[Any]]:
         """Return the name of the request field that holds the rows, and the rows."""
@@ -129,7 +161,9 @@ class Rows:
         """Build a response with the same error in every row."""
         return {"error_code": code, self.answered: [self.refuse(row, code, text) for row in self.listed(body)[1]]}
 
-    async def each(self, body: Any, act: Callable[[Any], Awaitable[Any]], twice: str = "") -> Any:
+    async def each(
+        self, body: Any, act: Callable[[Any], Awaitable[Any]], twice: str = "", turns: Turns | None = None
+    ) -> Any:
         """Process each row independently (`each_row`) and return the response.
 
         :param twice: the error message for a duplicate row, which appears once in the response, as in Kafka. If empty,
@@ -137,7 +171,7 @@ class Rows:
         """
         asked = self.listed(body)[1]
         if not twice:
-            return {self.answered: await each_row(asked, act, self.refuse)}
+            return {self.answered: await each_row(asked, act, self.refuse, turns)}
 
         def key(row: Any) -> Any:
             return row if isinstance(row, str) else tuple(row.get(name) for name in self.named)
@@ -148,7 +182,8 @@ class Rows:
             return await act(row)
 
         times = Counter(map(key, asked))
-        return {self.answered: await each_row([*{key(row): row for row in asked}.values()], unless_twice, self.refuse)}
+        distinct = [*{key(row): row for row in asked}.values()]
+        return {self.answered: await each_row(distinct, unless_twice, self.refuse, turns)}
 
     async def each_partition(self, body: Any, act: Callable[[str, Any], Awaitable[Any]]) -> Any:
         """Like `each`, for topic rows with partitions. `act` receives the topic name and one partition's row."""
@@ -170,6 +205,12 @@ class Rows:
         if len(self.listed(request.body)[1]) > self.slice:
             return Deferred.fromCoroutine(self._in_turns(turns, request, call))
         return call(request.body)
+
+    async def encode_in_slices(self, turns: Turns, api: str, request: wire.Request, call: RowsResponse) -> Any:
+        """Return the result of `call(request.body)`, with its rows encoded in slices if they are many."""
+        response = await maybeDeferred(call, request.body)
+        rows = ((row, self.encoding_units) for row in response[self.answered])
+        return {**response, self.answered: await encode_list(Pace(turns), api, request.version, self.answered, rows)}
 
     async def _in_turns(self, turns: Turns, request: wire.Request, call: RowsResponse) -> dict[str, Any]:
         (field, asked), count, size, data = self.listed(request.body), 0, 0, []

@@ -19,10 +19,11 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from enum import IntEnum, auto
+from heapq import merge
 from math import inf
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
@@ -155,6 +156,13 @@ class SlicedQueue:
 
         self.call(continue_visits)
 
+    async def wait_for_slice(self) -> None:
+        """Return once there is time for the caller's next piece of work."""
+        if self.must_wait():
+            granted: Deferred[None] = Deferred()
+            self.add(lambda: granted.callback(None))
+            await granted
+
     def must_wait(self) -> bool:
         """Return whether the caller's next piece of work has to wait in this queue:
         in one of its calls at the end of the slice, and elsewhere once the turn is full."""
@@ -255,6 +263,8 @@ class Turns:
         self.short_calls = SlicedQueue(clock)
         """The attempts of waiting requests, of which one record may wake thousands."""
         self.soon = self.short_calls.add
+        self.changes = SlicedQueue(clock)
+        """The rows of requests that change many topics, users or quotas."""
         self._line: deque[Deferred[None]] = deque()
         self._due: float | None = None
         """Since when the first in line has been waiting for a turn."""
@@ -312,6 +322,16 @@ class Pace:
             yield item
             if self.spend(units):
                 await self.rest()
+
+    async def sort(self, items: Iterable[Any]) -> Iterator[Any]:
+        """Sort a snapshot of `items` in slices. The result merges them, at about two units for each item."""
+        rows = list(items)
+        runs = []
+        for first in range(0, len(rows), self.SLICE):
+            runs.append(sorted(rows[first : first + self.SLICE]))
+            if self.spend(len(runs[-1])):
+                await self.rest()
+        return merge(*runs)
 
 
 class TimedPace(Pace):

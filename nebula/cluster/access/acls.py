@@ -309,10 +309,10 @@ class Acls:
 
     def listed(self, wanted: Filter) -> list[Rule]:
         """The rules that a filter fits, sorted."""
-        return sorted({rule for rule in self._candidates(wanted) if wanted.fits(rule)})
+        return sorted({rule for rule in self.candidates(wanted) if wanted.fits(rule)})
 
-    def _candidates(self, wanted: Filter) -> Iterable[Rule]:
-        """A superset of the rules that match the filter."""
+    def candidates(self, wanted: Filter) -> Iterable[Rule]:
+        """A superset of the rules that match the filter, each once."""
         if wanted.name is None and wanted.principal is not None:
             return chain.from_iterable(self._by_operation.get(wanted.principal, {}).values())
         if wanted.name is None:

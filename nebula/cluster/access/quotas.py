@@ -9,6 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import takewhile
 from typing import Any
 
 from nebula.addresses import plain_if_address
@@ -63,6 +64,7 @@ def quota_change_error(command: AlterQuotas) -> str:
 class Quotas:
     def __init__(self) -> None:
         self.rows: dict[Entity, dict[str, float]] = {}
+        """In the order of their latest changes. A change replaces an entity's values, and never modifies them."""
 
     def apply(self, command: AlterQuotas) -> Result:
         problem, entity = quota_change_error(command), plain_entity(command.entity)
@@ -76,6 +78,16 @@ class Quotas:
         if kept:
             self.rows[entity] = kept
         return {}
+
+    def update_copy(self, copy: dict[Entity, dict[str, float]]) -> list[Entity]:
+        """Bring a shallow copy of `rows` up to date, and return the entities whose quotas have changed."""
+        newer = dict(takewhile(lambda row: copy.get(row[0]) is not row[1], reversed(self.rows.items())))
+        changed = [entity for entity, values in newer.items() if copy.get(entity) != values]
+        copy.update(newer)
+        removed = [entity for entity in copy if entity not in self.rows] if len(copy) > len(self.rows) else []
+        for entity in removed:
+            del copy[entity]
+        return changed + removed
 
     def find(self, key: str, user: str, client: str) -> tuple[float, Entity] | None:
         """A client's quota `key`, and the entity that shares it, such as all clients of one user.

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import astuple, dataclass, field
+from math import inf
 from typing import Any, NamedTuple
 
 from nebula.cluster.json_forms import from_json
@@ -65,33 +66,50 @@ class DelegationTokens:
 
     def __init__(self) -> None:
         self.rows: dict[str, DelegationToken] = {}
+        self._owned = Counter[str]()
+        """The number of each owner's tokens."""
+        self._first_end_ms = inf
+        """No token expires before this time."""
 
     def apply(self, command: TokenCommand) -> Result:
         if isinstance(command, EndToken):
             return self._end(command)
         new = command.token
-        self.rows = {token.id: token for token in self.rows.values() if token.ends_ms > new.made_ms}
-        owned_count = Counter(token.owner for token in self.rows.values())[new.owner]
-        if len(self.rows) >= MAX_TOKENS or owned_count >= MAX_EACH:
+        if self._first_end_ms <= new.made_ms:
+            self._remove([token for token in self.rows.values() if token.ends_ms <= new.made_ms])
+            self._first_end_ms = min((token.ends_ms for token in self.rows.values()), default=inf)
+        if len(self.rows) >= MAX_TOKENS or self._owned[new.owner] >= MAX_EACH:
             return refused_result(
                 "TooManyTokens", f"A cluster can have at most {MAX_TOKENS} tokens, and each owner at most {MAX_EACH}."
             )
-        self.rows[new.id] = new
+        self._put(new)
         return {}
+
+    def _put(self, token: DelegationToken) -> None:
+        self._owned[token.owner] += token.id not in self.rows
+        self.rows[token.id] = token
+        self._first_end_ms = min(self._first_end_ms, token.ends_ms)
+
+    def _remove(self, tokens: list[DelegationToken]) -> None:
+        for token in tokens:
+            del self.rows[token.id]
+            self._owned[token.owner] -= 1
+            if not self._owned[token.owner]:
+                del self._owned[token.owner]
 
     def _end(self, command: EndToken) -> Result:
         token = self.rows.get(command.token_id)
         if token is None:
             return refused_result("UnknownToken", "The token no longer exists.")
         if command.ends_ms > command.now_ms:
-            self.rows[token.id] = token._replace(ends_ms=min(command.ends_ms, token.most_ms))
+            self._put(token._replace(ends_ms=min(command.ends_ms, token.most_ms)))
         else:
-            del self.rows[token.id]
+            self._remove([token])
         return {}
 
     def forget(self, owner: str) -> None:
         """Remove all tokens of a deleted user."""
-        self.rows = {token.id: token for token in self.rows.values() if token.owner != owner}
+        self._remove([token for token in self.rows.values() if token.owner == owner])
 
     def to_json(self) -> Any:
         return sorted(self.rows.values())
@@ -99,7 +117,8 @@ class DelegationTokens:
     @classmethod
     def from_json(cls, rows: Any) -> DelegationTokens:
         tokens = cls()
-        tokens.rows = {token.id: token for token in (from_json(DelegationToken, row) for row in rows)}
+        for row in rows:
+            tokens._put(from_json(DelegationToken, row))
         return tokens
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import IntEnum
-from itertools import groupby
 from operator import itemgetter
 from typing import Any, TypeVar
 
@@ -15,7 +14,8 @@ from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of, error_fields
-from nebula.broker.kafka.rows import Rows, echoing_row
+from nebula.broker.kafka.rows import Rows, echoing_row, encode_list
+from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import (
     ANYWHERE,
     CLUSTER_NAME,
@@ -27,6 +27,7 @@ from nebula.cluster.access.acls import (
     RemoveRules,
     Resource,
     Rule,
+    RuleKey,
     removed_acls,
 )
 from nebula.cluster.access.quotas import CLIENT, IP, USER, AlterQuotas, Entity, plain_entity, quota_change_error
@@ -52,13 +53,12 @@ class AclApi:
 
     cluster: ClusterView
     authorizer: Authorizer
+    turns: Turns
 
     CREATED = Rows("creations", "results")
     DELETED = Rows("filters", "filter_results", refuse=echoing_row(matching_acls=[]))
 
-    def describe_acls(
-        self, body: bodies.DescribeAclsRequest, version: int, caller: Caller
-    ) -> bodies.DescribeAclsResponse:
+    async def describe_acls(self, body: bodies.DescribeAclsRequest, version: int, caller: Caller) -> Any:
         """Handle DescribeAcls: return the ACLs that match a filter, grouped by resource."""
         try:
             if not self.authorizer.enabled:
@@ -66,15 +66,12 @@ class AclApi:
             wanted = _filter(body)
         except CallRefused as problem:
             return {"error_code": problem.kafka_code, "error_message": str(problem), "resources": []}
-        found = [
-            rule
-            for rule in self.cluster.state.access.acls.listed(wanted)
-            if version >= USERS_SINCE or rule.resource is not Resource.USER
-        ]
-        resources: list[bodies.DescribeAclsResponseResources] = [
-            {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": [_entry(r) for r in same]}
-            for (kind, pattern, name), same in groupby(sorted(found, key=_pattern_key), _pattern_key)
-        ]
+        pace, found = Pace(self.turns), dict[RuleKey, list[Rule]]()
+        async for rule in pace.through(self.cluster.state.access.acls.candidates(wanted), 3):
+            if wanted.fits(rule) and (version >= USERS_SINCE or rule.resource is not Resource.USER):
+                found.setdefault((rule.resource, rule.pattern, rule.name), []).append(rule)
+        rows = ((_resource(key, found[key]), 5 + 4 * len(found[key])) for key in await pace.sort(found))
+        resources = await encode_list(pace, "DescribeAcls", version, "resources", rows)
         return {"error_code": 0, "error_message": None, "resources": resources}
 
     async def create_acls(self, body: bodies.CreateAclsRequest, version: int, caller: Caller) -> Any:
@@ -117,8 +114,9 @@ class AclApi:
         return {"filter_results": rows}
 
 
-def _pattern_key(rule: Rule) -> tuple[Resource, Pattern, str]:
-    return rule.resource, rule.pattern, rule.name
+def _resource(key: RuleKey, rules: list[Rule]) -> bodies.DescribeAclsResponseResources:
+    (kind, pattern, name), acls = key, [_entry(rule) for rule in sorted(rules)]
+    return {"resource_type": kind, "resource_name": name, "pattern_type": pattern, "acls": acls}
 
 
 def _entry(rule: Rule) -> bodies.DescribeAclsResponseAcls:
@@ -212,12 +210,13 @@ class QuotaApi:
 
     cluster: ClusterView
     quotas: ClientQuotas
+    turns: Turns
 
     ALTERED = Rows("entries", "entries", "entity")
 
-    def describe_client_quotas(
+    async def describe_client_quotas(
         self, body: bodies.DescribeClientQuotasRequest, version: int, caller: Caller
-    ) -> bodies.DescribeClientQuotasResponse:
+    ) -> Any:
         """DescribeClientQuotas: entities that have all components of the filter, and, if it is strict, no others."""
         wanted = {part["entity_type"]: part for part in body["components"]}
         if len(wanted) < len(body["components"]) or any(
@@ -245,15 +244,11 @@ class QuotaApi:
                 for kind, part in wanted.items()
             )
 
-        rows: list[bodies.DescribeClientQuotasResponseEntries] = [
-            {
-                "entity": [{"entity_type": kind, "entity_name": name} for kind, name in entity],
-                "values": [{"key": key, "value": value} for key, value in sorted(values.items())],
-            }
-            for entity, values in self.cluster.state.access.quotas.rows.items()
-            if fits(entity)
-        ]
-        return {"error_code": 0, "error_message": None, "entries": rows}
+        pace, quotas = Pace(self.turns), dict(self.cluster.state.access.quotas.rows)
+        found = [entity async for entity in pace.through(quotas, 3) if fits(entity)]
+        rows = ((_quota(entity, quotas[entity]), 10) for entity in found)
+        entries = await encode_list(pace, "DescribeClientQuotas", version, "entries", rows)
+        return {"error_code": 0, "error_message": None, "entries": entries}
 
     async def alter_client_quotas(self, body: bodies.AlterClientQuotasRequest, version: int, caller: Caller) -> Any:
         async def alter(entry: bodies.AlterClientQuotasRequestEntries) -> None:
@@ -267,7 +262,14 @@ class QuotaApi:
                 result_or_raise(await self.cluster.submit(command))
                 self.quotas.tick()
 
-        return await self.ALTERED.each(body, alter)
+        return await self.ALTERED.each(body, alter, turns=self.turns)
+
+
+def _quota(entity: Entity, values: dict[str, float]) -> bodies.DescribeClientQuotasResponseEntries:
+    return {
+        "entity": [{"entity_type": kind, "entity_name": name} for kind, name in entity],
+        "values": [{"key": key, "value": value} for key, value in sorted(values.items())],
+    }
 
 
 def _no_address(command: AlterQuotas) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from typing import Any
 
 from twisted.internet.defer import Deferred, DeferredList
@@ -32,6 +33,7 @@ from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas
 from nebula.broker.kafka.refusals import CallRefused, code_of
 from nebula.broker.kafka.rows import Rows, echoing_row, partition_errors
+from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.settings import NodeSettings
 from nebula.cluster import moves
@@ -49,7 +51,7 @@ LEADERS_S = 1.0
 MAX_TOPICS = 2000
 """The maximum number of topics per request, since the response includes all configs of each."""
 DESCRIBED = 500
-"""Topics per request whose configs are returned. Each has about forty, and a reactor turn must not last seconds."""
+"""Topics per request whose configs are returned. Each has about forty."""
 
 
 PREFERRED, UNCLEAN = 0, 1
@@ -66,12 +68,14 @@ class TopicApi:
     quotas: ClientQuotas
     topics: TopicCreation
     settings: NodeSettings
+    turns: Turns
 
     CREATED = Rows(
         "topics",
         "topics",
         "name",
         refuse=echoing_row("name", topic_id=NO_ID, num_partitions=-1, replication_factor=-1, configs=[]),
+        encoding_units=80,
     )
     DELETED = Rows("topics topic_names", "responses", "name", "topic_id", in_slices=100)
     GROWN = Rows("topics", "results", "name")
@@ -86,7 +90,8 @@ class TopicApi:
             return self.CREATED.refuse_all(
                 body, errors.POLICY_VIOLATION, "Excessively large number of partitions per request."
             )
-        load, usual = count_leaderships(state), list(topic_configs({}, state.cluster_configs))
+        load = count_leaderships(state)
+        described = cache(lambda *own: list(topic_configs(dict(own), state.cluster_configs)))
 
         async def create(wanted: bodies.CreateTopicsRequestTopics) -> bodies.CreateTopicsResponseTopics:
             row: bodies.CreateTopicsResponseTopics = {"topic_config_error_code": 0}
@@ -107,15 +112,14 @@ class TopicApi:
             if not self.authorizer.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
                 return {**row, "topic_config_error_code": errors.TOPIC_AUTHORIZATION_FAILED}
             if count <= DESCRIBED:
-                configs = topic_configs(command.configs, state.cluster_configs) if command.configs else usual
-                row["configs"] = [*configs]
+                row["configs"] = described(*command.configs.items())
             return {
                 **row,
                 "num_partitions": len(command.partitions),
                 "replication_factor": len(command.partitions[0][1]),
             }
 
-        response = await self.CREATED.each(body, create, twice="Duplicate topic name.")
+        response = await self.CREATED.each(body, create, twice="Duplicate topic name.", turns=self.turns)
         await self._have_leaders(made)
         return response
 
@@ -155,7 +159,7 @@ class TopicApi:
             result_or_raise(await self._delete(topic))
             return {"name": topic.name, "topic_id": bytes.fromhex(topic.topic_id)}
 
-        return await self.DELETED.each(body, delete, twice="Duplicate topic name or id.")
+        return await self.DELETED.each(body, delete, twice="Duplicate topic name or id.", turns=self.turns)
 
     def _delete(self, topic: Topic) -> Deferred[Any]:
         term = max(self.cluster.leader(info.group)[1] for info in topic.partitions)
@@ -192,7 +196,7 @@ class TopicApi:
                 await self.topics.create(command)
                 made[wanted["name"]] = wanted["count"]
 
-        response = await self.GROWN.each(body, grow, twice="Duplicate topic name.")
+        response = await self.GROWN.each(body, grow, twice="Duplicate topic name.", turns=self.turns)
         await self._have_leaders(made)
         return response
 

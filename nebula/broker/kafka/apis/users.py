@@ -11,29 +11,27 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import repeat
 from typing import Any
 from uuid import uuid4
 
 from twisted.internet.defer import DeferredList
 
-from nebula import wire
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.auth.tokens import TokenKeys
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused, code_of
-from nebula.broker.kafka.rows import Rows, each_row
+from nebula.broker.kafka.rows import Rows, each_row, encode_list
 from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.tokens import DelegationToken, EndToken, MakeToken
 from nebula.cluster.access.users import DropCredential, SetCredential, UserCommand, user_name_error
-from nebula.model import Buffer, NebulaError
+from nebula.model import NebulaError
 from nebula.wire import bodies, errors
 from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, derive_keys
 
-ENCODED = 500
-"""Users that are encoded at a time."""
 AUTHENTICATION_DISABLED = "Authentication is disabled on this listener: connect without a user name."
 MAX_TOKEN_LIFETIME_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
@@ -79,12 +77,8 @@ class UserApi:
                 if name in found
             ]
             rows.append({"user": user, "error_code": code, "error_message": text, "credential_infos": infos})
-        data: list[Buffer] = []
-        async for first in pace.through(range(0, len(rows), ENCODED), ENCODED * 3):
-            data += wire.encode_rows(
-                wire.NUMBERS["DescribeUserScramCredentials"], version, "results", rows[first : first + ENCODED]
-            ).data
-        return {"error_code": 0, "error_message": "", "results": wire.Encoded(len(rows), data)}
+        results = await encode_list(pace, "DescribeUserScramCredentials", version, "results", zip(rows, repeat(3)))
+        return {"error_code": 0, "error_message": "", "results": results}
 
     async def alter_user_scram_credentials(
         self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
@@ -103,7 +97,7 @@ class UserApi:
                 if not done:
                     outcome.raiseException()
 
-        return {"results": await each_row(list(asked), alter, self.ALTERED.refuse)}
+        return {"results": await each_row(list(asked), alter, self.ALTERED.refuse, self.turns)}
 
     def _commands(self, user: str, rows: list[Any]) -> list[UserCommand]:
         """Build the controller commands for one user. :raises CallRefused: one of the changes is invalid."""
@@ -167,6 +161,7 @@ class TokenApi:
     authorizer: Authorizer
     tokens: TokenKeys
     wall_ms: Callable[[], int]
+    turns: Turns
 
     def _check(self, caller: Caller) -> str:
         """The name of the secret for new tokens.
@@ -266,9 +261,9 @@ class TokenApi:
             return {"error_code": code_of(refused), "expiry_timestamp_ms": -1, "token_id": token.id if token else ""}
         return {"error_code": 0, "expiry_timestamp_ms": ends, "token_id": token.id}
 
-    def describe_delegation_token(
+    async def describe_delegation_token(
         self, body: bodies.DescribeDelegationTokenRequest, version: int, caller: Caller
-    ) -> bodies.DescribeDelegationTokenResponse:
+    ) -> Any:
         """Handle DescribeDelegationToken: return the caller's tokens and those it may describe. Unlike Kafka, omit the
         HMACs of the latter, since an HMAC is enough to authenticate.
         """
@@ -286,14 +281,16 @@ class TokenApi:
                 (Operation.DESCRIBE_TOKENS, Resource.USER),
             )
         )
+        pace = Pace(self.turns)
         found = [
             token
-            for token in self.cluster.state.access.tokens.rows.values()
+            async for token in pace.through(self.cluster.state.access.tokens.rows.values(), 4)
             if (wanted is None or any(map(token.concerns, wanted)))
             and token.ends_ms > self.wall_ms()
             and (token.concerns(caller.principal) or (sees_others and self._sees(caller, token)))
         ]
-        return {"error_code": 0, "tokens": [self._row(token, token.concerns(caller.principal)) for token in found]}
+        rows = ((self._row(token, token.concerns(caller.principal)), 20) for token in found)
+        return {"error_code": 0, "tokens": await encode_list(pace, "DescribeDelegationToken", version, "tokens", rows)}
 
     def _sees(self, caller: Caller, token: DelegationToken) -> bool:
         return self.authorizer.may(

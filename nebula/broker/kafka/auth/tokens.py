@@ -65,7 +65,7 @@ class TokenKeys:
             self._ids.clear()
             self._by_password.clear()
             self._indexed_with = self.keys()
-        for token_id in rows.keys() - self._ids:
+        for token_id in () if password in self._by_password else rows.keys() - self._ids:
             self._ids.add(token_id)
             token_password = self.password(rows[token_id])
             if token_password is not None:
