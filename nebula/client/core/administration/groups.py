@@ -342,10 +342,7 @@ class GroupCalls:
     async def require_pausable(self, name: str, deadline: float) -> None:
         """:raises InvalidGroup: there is no share group of this name. :raises UnsupportedByBroker: none can pause."""
         if await cluster_level(self._cluster, deadline) < QUEUE_LIMITS:
-            raise UnsupportedByBroker(
-                f"pauses need Nebula's cluster level {QUEUE_LIMITS}. "
-                "When all nodes run 0.7 or later, run `nebula upgrade`"
-            )
+            raise UnsupportedByBroker(f"pauses need Nebula's cluster level {QUEUE_LIMITS}, of release 0.7")
         if not await self._is_shared(name, deadline):
             await self.describe(name, deadline)
             raise InvalidGroup(f"group {name!r} is not a queue (a share group). To pause it, stop its members")
