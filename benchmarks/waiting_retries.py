@@ -2,7 +2,8 @@
 
     python benchmarks/waiting_retries.py [--retries 100000,1000000]
 
-Each page includes the sums by error. Turns are in CPU time; those up to 2 ms are shown as 2 ms.
+Each page includes the sums by error. The CPU time is the node's.
+Turns are in CPU time; those up to 2 ms are shown as 2 ms.
 """
 
 from __future__ import annotations
@@ -17,8 +18,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from peers.grown.servers import GrownServers, start_servers
+from peers.loads import cpu_s
 from peers.traffic.turns import RECORDED_MS, read_turns
 
+from nebula import native
 from nebula.client import NebulaClient
 from nebula.records.retries import RetryState, retry_id, retry_topic
 from nebula.records.schedules import Schedule, schedule_topic
@@ -53,15 +56,16 @@ def fill(client: NebulaClient, count: int) -> None:
 
 def measure(servers: GrownServers, client: NebulaClient, count: int) -> None:
     def timed(name: str, call: Callable[[], T]) -> T:
-        began = time.monotonic()
+        began, used_s = time.monotonic(), cpu_s(servers.pids)
         result, seconds = call(), time.monotonic() - began
+        used_s = cpu_s(servers.pids) - used_s
         turns = [(turn.cpu_ms, turn.cause) for turn in read_turns(servers.folder) if turn.at >= began]
         cpu_ms, cause = max(turns, default=(RECORDED_MS, ""))
-        print(f"{count:9,}  {name:32}{seconds:8.2f}{cpu_ms:13.0f}  {cause}", flush=True)
+        print(f"{count:9,}  {name:32}{seconds:8.2f}{used_s:8.2f}{cpu_ms:13.0f}  {cause}", flush=True)
         return result
 
     def wait_for_sums() -> None:
-        eventually("the sums", lambda: client.list_jobs(GROUP, limit=30).errors, 300)
+        eventually("the sums", lambda: client.list_jobs(GROUP, limit=30, timeout=300).errors, 300)
 
     rare = len(range(0, count, RARE_EVERY))
     page = timed("the first page", lambda: client.list_jobs(GROUP, limit=30))
@@ -79,7 +83,9 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--retries", default="100000,1000000", help="the numbers of waiting retries, at least 100")
     counts = [int(each) for each in parser.parse_args().retries.split(",")]
-    print(f"{'retries':>9}  {'call':32}{'s':>8}{'longest (ms)':>13}  cause", flush=True)
+    if native.LANGUAGE != "C":
+        parser.error(f"turns are recorded only with the C extension: {native.REASON}")
+    print(f"{'retries':>9}  {'call':32}{'s':>8}{'CPU s':>8}{'longest (ms)':>13}  cause", flush=True)
     for count in counts:
         with (
             tempfile.TemporaryDirectory(prefix="nebula-retries-") as folder,
