@@ -165,7 +165,7 @@ NEXT_JOBS_REQUEST: Level = NINTH
 MOVES_WITHOUT_OFFSETS: Level = NINTH
 """Term markers carry the membership changes of all topics but the internal ones."""
 OWNED_RETRIES: Level = NINTH
-"""The configs of a retry topic name its group, whose coordinator creates, resets and deletes it."""
+"""The configs of a retry topic name its group, whose coordinator creates it and discards its retries."""
 RULE_LISTS: Level = NINTH
 """The peer call that lists only recurring schedules. Two nodes that support it use it at once."""
 QUEUE_LIMITS: Level = NINTH

@@ -46,7 +46,7 @@ from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record
-from nebula.records.retries import retry_topic
+from nebula.records.retries import STARTS_CONFIG, retry_topic
 from nebula.records.schedule_history import ScheduleHistory, TargetCopy
 from nebula.records.schedules import PROGRESS, delivery_mark, schedule_topic, target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -411,6 +411,7 @@ class Rescue:
         else:
             inherited = {key: value for key, value in known.configs.items() if key in INHERITED and not self.everything}
             own = without_closing_configs({**inherited, **known.own})
+            own.pop(STARTS_CONFIG, None)  # the records get other offsets
         if self._survivor.whole and (absent := sorted(set(range(count)) - here)):
             numbers = ", ".join(map(str, absent))
             self.notes.append(

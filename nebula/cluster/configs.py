@@ -234,9 +234,11 @@ nebula.schedules.max.pending long default=10000000 since=7 shortcuts=both
 nebula.schedules.ordinary boolean default=false since=7 shortcuts=both
   Set by `nebula backup restore` when it creates an ordinary topic that has the name of a schedule topic. A later change has no effect.
 nebula.retries.group string default= since=9 shortcuts=both
-  Set by the nodes on the topic `retry.GROUP`: the share group whose retries it holds, percent-encoded. Deleting that group deletes the topic.
+  Set by the nodes on the topic `retry.GROUP`: the share group whose retries it holds, percent-encoded.
 nebula.retries.topics list default= since=9 shortcuts=both
   Set by the nodes on a retry topic: the topics of its jobs.
+nebula.retries.start.offsets string default= since=9 shortcuts=both
+  Set by the nodes on a retry topic when its group is deleted: the offset in each partition at which a later group of that name begins.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false since=3 shortcuts=both
   Whether share groups may write their dead letters to the topic.
 confluent.key.schema.validation boolean default=false choices=true,false since=4
@@ -251,7 +253,7 @@ ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"
 SET_BY_NEBULA = frozenset(
     (UNRECONCILED, ORDINARY, RESTORING, PROMOTION, FENCED, FENCED_BY, "nebula.mirror", "nebula.mirror.promoted")
-) | {"nebula.retries.topics"}
+) | {"nebula.retries.topics", "nebula.retries.start.offsets"}
 """The configs in which restores, mirrors and coordinators keep their state."""
 UNFINISHED = "unfinished:"
 """The beginning of `PROMOTION` while the nodes have work left. JSON follows it, and is the whole value afterwards."""

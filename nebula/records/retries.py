@@ -19,6 +19,7 @@ broker nor a worker interprets it.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import IntEnum
 from hashlib import blake2b
@@ -38,6 +39,7 @@ HEADERS = TOPIC, PARTITION, OFFSET, TIMESTAMP, ATTEMPTS, DELIVERIES, ELAPSED, DU
 """The header of each field of `RetryState`."""
 RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
 GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
+STARTS_CONFIG = "nebula.retries.start.offsets"
 
 
 def retry_topic(group: str) -> str:
@@ -51,13 +53,20 @@ class RetryOwner(NamedTuple):
     group: str
     topics: tuple[str, ...]
     """The topics of its jobs. New ones are appended, because the order decides the partition of a retry."""
+    starts: tuple[int, ...] = ()
+    """The end of each partition when a group of this name was last deleted."""
 
     @classmethod
     def of(cls, name: str, configs: Mapping[str, str]) -> RetryOwner | None:
         """The owner of the topic with this name and these configs. None: it is not a retry topic."""
         if not configs.get(GROUP_CONFIG) or retry_topic(group := unquote(configs[GROUP_CONFIG])) != name:
             return None
-        return cls(group, tuple(filter(None, configs.get(TOPICS_CONFIG, "").split(","))))
+        topics = tuple(filter(None, configs.get(TOPICS_CONFIG, "").split(",")))
+        return cls(group, topics, tuple(map(int, re.findall("[0-9]{1,18}", configs.get(STARTS_CONFIG, "")))))
+
+    def start_of(self, partition: int) -> int:
+        """The offset at which the group begins to read a partition."""
+        return self.starts[partition] if partition < len(self.starts) else 0
 
     def configs(self) -> dict[str, str]:
         return {GROUP_CONFIG: quote(self.group), TOPICS_CONFIG: ",".join(self.topics)}
@@ -69,7 +78,7 @@ class RetryOwner(NamedTuple):
 
 def without_owner(configs: Mapping[str, str]) -> dict[str, str]:
     """The configs for a copy of a retry topic that cannot name its group."""
-    return {name: value for name, value in configs.items() if name not in (GROUP_CONFIG, TOPICS_CONFIG)}
+    return {name: value for name, value in configs.items() if name not in (GROUP_CONFIG, TOPICS_CONFIG, STARTS_CONFIG)}
 
 
 FIND_TOPIC, CREATE_TOPIC = 1, 2

@@ -53,5 +53,5 @@ class GroupRetries:
     async def discard(self, group: ShareGroup, jobs: list[JobRange]) -> None:
         """Discard the retries of these jobs. The group must be `changing`."""
 
-    async def delete(self, group: ShareGroup) -> None:
-        """Delete the retry topic, with its schedules. The group must be `changing`."""
+    async def discard_all(self, group: ShareGroup) -> None:
+        """Discard the retries of a group that is about to be deleted. It must be `changing`."""

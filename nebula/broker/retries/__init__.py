@@ -3,13 +3,13 @@
 Rules:
 
 1. A topic holds a group's retries only if its configs say so (`TopicManager.retries_of`). Nothing else is discarded,
-   deleted, or hidden from patterns.
+   or hidden from patterns.
 2. An existing topic gets those configs only if workers of 0.6.0 have made it, and it begins with nothing but retries.
 3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
 4. Retries are discarded after the group's new position is stored, so an interrupted reset loses no job.
 
 - `service`: the requests of the group APIs, and the timer. Begin here.
-- `ownership`: creates, adopts, grows and deletes retry topics.
+- `ownership`: creates, adopts and grows retry topics.
 - `due_retries`: finds and archives the retries that have arrived in a retry topic.
 - `log_scans`: the leader's side of both.
 - `calls`: the calls between nodes that this package serves.

@@ -9,19 +9,19 @@ from nebula.broker.control.change_refusals import (
     ClusterChangeRefused,
     NotCaughtUp,
     TopicNameTaken,
-    UnknownTopic,
     result_or_raise,
 )
 from nebula.broker.control.creation import TopicCreation, count_leaderships, place_partitions
 from nebula.broker.control.view import ClusterView
 from nebula.broker.retries.calls import scan_retries
-from nebula.cluster.commands import AddPartitions, DeleteTopic, EditConfigs
+from nebula.cluster.commands import AddPartitions, EditConfigs
 from nebula.cluster.configs import FENCED, MAX_BATCH, effective_config
 from nebula.cluster.groups.share import ShareGroup
 from nebula.cluster.topics import Topic
 from nebula.model import GroupID, Offset
+from nebula.records.group_resets import MAX_OFFSET
 from nebula.records.letters import LETTER_BYTES
-from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryOwner, retry_topic
+from nebula.records.retries import GROUP_CONFIG, STARTS_CONFIG, TOPICS_CONFIG, RetryOwner, retry_topic
 
 APPLY_S = 2.0
 EXAMINED_RETRIES = 1000
@@ -70,7 +70,8 @@ class RetryOwnership:
         if topic is None or is_closed(topic):
             return
         read = {each.name for each in group.initialized.values() if self._cluster.topic(each.name)} - {name}
-        if (owner := self._cluster.state.topics.retry_owner(name)) == (group.name, ()) and read:
+        owner = self._cluster.state.topics.retry_owner(name)
+        if owner is not None and owner.group == group.name and not owner.topics and read:
             await self._name_owner(topic, group.name, read)  # an operator has named only the group
         if owner is not None or schedules is None or topic.topic_id in self._foreign:
             return
@@ -126,10 +127,17 @@ class RetryOwnership:
                 await self._creation.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
                 await self._cluster.wait_for_controller()
 
-    async def delete(self, retries: Topic) -> None:
-        """Delete a retry topic. Its schedules go first, so that another attempt still finds the topic."""
-        for topic in filter(None, (self._cluster.state.topics.schedules_of(retries.name), retries)):
-            term = max(self._cluster.leader(each.group)[1] for each in topic.partitions)
-            with suppress(UnknownTopic):
-                result_or_raise(await self._cluster.submit(DeleteTopic(topic.name, topic.topic_id, term)))
-        await self._wait_until_applied(lambda: retries.topic_id not in self._cluster.state.topics.by_id)
+    async def skip_records(self, topic: Topic) -> None:
+        """Let a later group of the same name begin after the present records of a retry topic."""
+        ask = self._cluster.ask_leader
+        scans = [await ask(each.group, scan_retries, each.group, MAX_OFFSET, None) for each in topic.partitions]
+        starts = tuple(each.end for each in scans)
+
+        def is_applied() -> bool:
+            owner = self._cluster.state.topics.retry_owner(topic.name)
+            return owner is None or owner.starts == starts
+
+        if (current := self._cluster.topic(topic.name)) is not None and current.topic_id == topic.topic_id:
+            edit = STARTS_CONFIG, "set", ",".join(map(str, starts))
+            result_or_raise(await self._cluster.submit(EditConfigs("topic", topic.name, (edit,))))
+            await self._wait_until_applied(is_applied)

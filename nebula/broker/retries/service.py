@@ -160,17 +160,19 @@ class RetryTopics(NodeService, GroupRetries):
         keys = [(ShareKey(group.name, topic.topic_id, number), 0) for number in range(len(topic.partitions))]
         count, positions = 0, []
         for number, state in enumerate(await self._states.describe(keys, with_spans=True, strict=True)):
-            due = await find_due_retries(self._cluster, topic.partitions[number].group, state or ShareState(0), jobs)
+            first = ShareState(0, start=topic.retries.start_of(number) if topic.retries else 0)
+            due = await find_due_retries(self._cluster, topic.partitions[number].group, state or first, jobs)
             if due.retries:
                 count += due.retries
                 tp = TopicIdPartition(bytes.fromhex(topic.topic_id), number)
                 positions.append(NewState(topic.name, tp, due.start, due.spans))
         return count, positions
 
-    async def delete(self, group: ShareGroup) -> None:
+    async def discard_all(self, group: ShareGroup) -> None:
         with _as_group_error(group.name):
             if (topic := await self._open_topic(group)) is not None:
-                await self._ownership.delete(topic)
+                await self._steer(group, "discard", None)
+                await self._ownership.skip_records(self._cluster.topic(topic.name) or topic)
 
 
 @contextmanager

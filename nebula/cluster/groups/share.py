@@ -336,10 +336,10 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             if initialized is not None and len(initialized.partitions) == topic.partitions:
                 continue
             partitions = (TopicIdPartition(topic.topic_id, number) for number in range(topic.partitions))
-            has_own_retries = topic.retries is not None and topic.retries.group == self.name
-            start = 0 if initialized is not None or from_start or has_own_retries else UNKNOWN
+            owner = topic.retries if topic.retries is not None and topic.retries.group == self.name else None
+            start = 0 if initialized is not None or from_start else UNKNOWN
             found += [
-                NewState(name, tp, self._starts.get(tp, start))
+                NewState(name, tp, self._starts.get(tp, start if owner is None else owner.start_of(tp.partition)))
                 for tp in partitions
                 if tp not in self._initializing and (initialized is None or tp.partition not in initialized.partitions)
             ]

@@ -4,7 +4,6 @@ from datetime import timedelta
 
 from nebula.client import Retry
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.errors import ClientError
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
 from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
 
@@ -95,14 +94,12 @@ class ResetTests(RetryCase):
         self.assertEqual((self.reset(1), self.remaining()), (0, [1, 2, 3]))
 
     def test_deleting_the_group(self):
-        """If this failed, a later group of that name would get old retries, or a protected topic would be deleted."""
-        self.postpone(3, 3)
-        self.do(self.admin.alter_topic_configs(RETRIES, {"nebula.deletion.protection": True}))
-        refusal = self.do(self.admin.delete_group(MAILS).addErrback(lambda failure: failure.value))
-        self.assertEqual((isinstance(refusal, ClientError), self.lag()), (True, 2))
-        self.do(self.admin.alter_topic_configs(RETRIES, {"nebula.deletion.protection": False}))
+        """If this failed, a later group of that name would get old retries, whether they were due or not,
+        or a script that then deletes the retry topic would fail."""
+        self.postpone(2, 6)
+        self.cluster.run_for(1.5)
         self.do(self.admin.delete_group(MAILS))
-        self.assertEqual([name for name in self.do(self.admin.topics(internal=True)) if RETRIES in name], [])
+        self.assertEqual((self.cluster.waiting(MAILS), len(self.do(self.read(RETRIES)))), (0, 1))
         self.assertEqual(self.remaining(), [0, 1])
 
 

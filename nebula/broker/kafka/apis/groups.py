@@ -243,7 +243,7 @@ class GroupApi:
             group = shard.groups[name]
             if isinstance(group, ShareGroup) and not group.live:
                 with self.groups.retries.changing(name):  # first, or a later group of this name could get the retries
-                    await self.groups.retries.delete(group)
+                    await self.groups.retries.discard_all(group)
             await shard.delete(group)
 
         return await self.DELETED.each(body, delete)

@@ -65,10 +65,7 @@ POLL_S = 0.1
 """Seconds between two checks of whether the group has begun to read the retry topic."""
 MAX_PASS_ON_S = 60.0
 """The longest pause of a retry that keeps reaching workers which do not read its job's topic."""
-FOREIGN_TOPIC = (
-    "a user's own topic has that name. If it is meant for the retries, and may be deleted with the group, "
-    "give it the config {config}"
-)
+FOREIGN_TOPIC = "a user's own topic has that name. If it is meant for the retries, give it the config {config}"
 
 
 class RetryTopic:
