@@ -35,6 +35,10 @@ FAILING = {
     (EIGHTH, "test_job_acknowledgements.LockTests"): INTERNAL_JOBS,
     (EIGHTH, "test_job_acknowledgements.SeveralLeaderTests"): INTERNAL_JOBS,
     (EIGHTH, "test_retries.PauseTests"): INTERNAL_JOBS,
+    (
+        EIGHTH,
+        "test_worker_failures.PermissionTests.test_the_acls_of_the_retry_topic",
+    ): "it expects a warning about ACLs that a worker no longer needs",
     (SEVENTH, "test_arguments.FaceTests.test_every_argument_is_checked"): "the test lists the texts of annotations",
     (
         SEVENTH,
