@@ -191,8 +191,8 @@ class TidyTests(SynchronousTestCase):
         found = [f"{path}:{call.lineno}" for path, call in requests if ast.unparse(call.args[0]).isdigit()]
         self.assertEqual(found, [])
 
-    def test_wings(self) -> None:
-        """If this failed, a wing of the broker would have a module that its introduction does not mention."""
+    def test_packages_list_their_modules(self) -> None:
+        """If this failed, a package of the broker would have a module that its introduction does not mention."""
         silent = [
             str(path.relative_to(ROOT))
             for path in (ROOT / "nebula" / "broker").glob("*/*.py")

@@ -14,6 +14,7 @@ from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.batch import TRANSACTIONAL
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, Record, build_batch
+from nebula.records.recurrence_rules import InvalidRule
 from nebula.records.retries import RetryState
 from nebula.records.schedules import (
     DELIVERED,
@@ -45,13 +46,13 @@ class DeliveryPlan:
     def __init__(
         self,
         records: Mapping[Entry, Record],
-        successors: Mapping[Entry, int | str],
+        next_times: Mapping[Entry, int | InvalidRule],
         target: Topic,
         check: CheckBatch,
         now_ms: int,
     ) -> None:
-        """:param successors: for each recurring schedule, the time of its next occurrence, or why to refuse it."""
-        self.target, self._successors, self._check, self._now_ms = target, successors, check, now_ms
+        """:param next_times: for each recurring schedule, the time of its next occurrence, or why to refuse it."""
+        self.target, self._next_times, self._check, self._now_ms = target, next_times, check, now_ms
         self.batches: dict[int, list[list[DueRecord]]] = {}
         """The records of each partition in order, in groups that fit into a batch."""
         self.refused: dict[Entry, str] = {}
@@ -59,24 +60,24 @@ class DeliveryPlan:
         by_partition: dict[int, list[DueRecord]] = {}
         for entry, record in records.items():
             try:
-                due = self._identified(entry, record.key or b"", Schedule.of(record))
+                due = self._with_delivery_id(entry, record.key or b"", Schedule.of(record))
                 by_partition.setdefault(self._partition(due), []).append(due)
             except InvalidBatch as invalid:
                 self._refuse(entry, str(invalid))
         for partition, rows in by_partition.items():
-            if groups := list(self._accepted(TopicPartition(target.name, partition), rows)):
+            if groups := list(self._split_accepted(TopicPartition(target.name, partition), rows)):
                 self.batches[partition] = groups
 
     @property
     def records(self) -> list[DueRecord]:
         return [due for groups in self.batches.values() for group in groups for due in group]
 
-    def _identified(self, entry: Entry, schedule_id: bytes, schedule: Schedule) -> DueRecord:
+    def _with_delivery_id(self, entry: Entry, schedule_id: bytes, schedule: Schedule) -> DueRecord:
         name, rule, progress = self.target.name, schedule.rule, None
         if rule is None:
             identity = delivery_id(name, schedule_id, offset_of(entry), schedule.due_ms)
-        elif isinstance(next_ms := self._successors[entry], str):
-            raise InvalidBatch(next_ms)
+        elif isinstance(next_ms := self._next_times[entry], InvalidRule):
+            raise InvalidBatch(str(next_ms))
         else:
             identity = occurrence_id(name, schedule_id, rule, due_of(entry))
             progress = ScheduleProgress(rule, offset_of(entry), next_ms)
@@ -95,7 +96,7 @@ class DeliveryPlan:
             raise InvalidBatch(f"{self.target.name} has no partition {schedule.partition}")
         return schedule.partition
 
-    def _accepted(self, tp: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
+    def _split_accepted(self, tp: TopicPartition, rows: list[DueRecord]) -> Iterator[list[DueRecord]]:
         """Split the records into groups that the partition accepts, and refuse the others."""
         try:
             self._check(self.target, tp, build_batch(self._rows(rows)))
@@ -107,14 +108,16 @@ class DeliveryPlan:
             for number, problem in problems.items():
                 self._refuse(rows[number].entry, problem)
             rest = [due for number, due in enumerate(rows) if number not in problems]
-            for part in [rest] if problems else [rest[: len(rest) // 2], rest[len(rest) // 2 :]]:
+            # If the refusal names no record, as for a batch that is too large, try each half.
+            half = len(rest) // 2
+            for part in [rest] if problems else [rest[:half], rest[half:]]:
                 if part:
-                    yield from self._accepted(tp, part)
+                    yield from self._split_accepted(tp, part)
         else:
             yield rows
 
     def _refuse(self, entry: Entry, problem: str) -> None:
-        """The reason names no ID, because users who may not read the topic see it too."""
+        """Record a refusal. Its reason names no ID, because users who may not read the topic see it too."""
         self.refused[entry] = f"the schedule at offset {offset_of(entry)}: {problem}"
 
     def refuse_partition(self, partition: int, problem: str) -> None:
@@ -131,7 +134,7 @@ class DeliveryPlan:
         batches, sequence = [], 0
         for group in self.batches[partition]:
             if wanted := [due for due in group if is_wanted(due)]:
-                batches.append(_transactional(self._rows(wanted), producer, sequence))
+                batches.append(_transactional_batch(self._rows(wanted), producer, sequence))
                 sequence += len(wanted)
         return batches
 
@@ -146,13 +149,13 @@ class DeliveryPlan:
                 else:
                     key, value, headers = due.progress.stored(due.schedule_id)
                     rows.append((key, value, [*headers, (DUE, b"%d" % due_of(due.entry)), delivered], self._now_ms))
-        return _transactional(rows, producer, 0)
+        return _transactional_batch(rows, producer, 0)
 
     def receipt(self, receipt: Receipt, producer: ProducerEpoch) -> bytearray:
         """The batch that follows the tombstones in the schedule topic."""
-        return _transactional([(*receipt.stored(), self._now_ms)], producer, receipt.tombstones)
+        return _transactional_batch([(*receipt.stored(), self._now_ms)], producer, receipt.tombstones)
 
 
-def _transactional(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:
+def _transactional_batch(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:
     number, epoch = producer
     return build_batch(rows, producer_id=number, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL)

@@ -21,6 +21,8 @@ from nebula.records.schedules import DueRow, due_times, due_times_in
 from nebula.storage import CorruptLog
 
 READ_BYTES = 256 << 10
+ONE_BATCH = 1
+"""The size of a read that returns exactly one batch."""
 ROWS_AT_ONCE = 250
 ROW_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 1, 4, 10, 2048
 """The work of indexing a record, of decoding one, of reading a batch, and of its size, in the units of `Pace`."""
@@ -42,7 +44,11 @@ KEEP_AHEAD_MS = 60_000
 
 
 class ScheduleReader:
-    """Each coroutine raises CorruptLog or OSError if the log cannot be read, and NotLeading once it is deposed."""
+    """Reads one schedule topic during one term of its leader.
+
+    Private generators yield the cost of each step, so that their callers can give way to clients. Each coroutine raises
+    CorruptLog or OSError if the log cannot be read, and NotLeading once the leadership is lost.
+    """
 
     log = Logger()
 
@@ -55,6 +61,7 @@ class ScheduleReader:
         self._read_until: Offset = 0
         """Like `position`, but the entries of recurring schedules may be outdated."""
         self._ahead: dict[Offset, Record] = {}
+        """The records that were decoded before they were requested."""
         self._ahead_bytes = 0
         self._upcoming: list[Offset] = []
         """The sorted offsets of the schedules that were to be due soon at `_upcoming_at_ms`."""
@@ -122,11 +129,11 @@ class ScheduleReader:
     def _index_batch(self, batch: memoryview, header: Header) -> Iterator[int]:
         try:
             if header.is_transactional:
-                yield from self._add(due_times(batch, header), header.producer_id)
+                yield from self._index_rows(due_times(batch, header), header.producer_id)
             else:
                 plain = memoryview(decompress_batch(batch, header))
                 retries = retry_fields(plain) if self._has_retries else None
-                yield from self._add(due_times(plain, read_header(plain)), None, retries)
+                yield from self._index_rows(due_times(plain, read_header(plain)), None, retries)
         except InvalidBatch as bad:  # produce requests are validated, so it was copied from another cluster
             self.log.warn("{name} has a batch that cannot be decoded: {bad}", name=self._replica.name, bad=bad)
 
@@ -135,18 +142,21 @@ class ScheduleReader:
             return
         columns = RecordColumns.of(batches)
         if columns is not None:
-            yield from self._add(due_times_in(columns), None, retry_fields_in(columns) if self._has_retries else None)
+            yield from self._index_rows(
+                due_times_in(columns), None, retry_fields_in(columns) if self._has_retries else None
+            )
         else:
             for at, header in walk(batches):
                 yield from self._index_batch(batches[at : at + header.size], header)
 
-    def _add(
+    def _index_rows(
         self, rows: Iterator[DueRow], producer_id: int | None, retries: Iterator[RetryFields | None] | None = None
     ) -> Iterator[int]:
-        while some := list(islice(rows, ROWS_AT_ONCE)):
-            self._index.add(some, producer_id, retries)
-            recurring = sum(not isinstance(row[2], int) for row in some) if self._index.recurrences.states else 0
-            yield (ROW_COST + LABEL_COST * bool(retries)) * len(some) + RECURRING_ROW_COST * recurring
+        while group := list(islice(rows, ROWS_AT_ONCE)):
+            self._index.add(group, producer_id, retries)
+            recurring = sum(not isinstance(row[2], int) for row in group) if self._index.recurrences.states else 0
+            row_cost = ROW_COST + LABEL_COST if retries else ROW_COST
+            yield row_cost * len(group) + RECURRING_ROW_COST * recurring
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -157,9 +167,10 @@ class ScheduleReader:
         found: dict[Entry, Record | None] = {}
         for entry in entries:
             offset = offset_of(entry)
-            for cost in () if offset in self._ahead else self._read_batch(offset, offsets, now_ms):
-                if pace.spend(cost):
-                    await pace.rest()
+            if offset not in self._ahead:
+                for cost in self._read_batch(offset, offsets, now_ms):
+                    if pace.spend(cost):
+                        await pace.rest()
             found[entry] = record = self._ahead.pop(offset, None)
             size = size_of(record) if record is not None else 0
             self._ahead_bytes -= size
@@ -173,7 +184,8 @@ class ScheduleReader:
         done = 0
         while done < len(entries):
             first, *following = map(offset_of, entries[done : done + 2])
-            chunks = self._read(first, NEAR_BYTES if following and following[0] - first <= NEAR_OFFSETS else 1)
+            is_next_near = following and following[0] - first <= NEAR_OFFSETS
+            chunks = self._read(first, NEAR_BYTES if is_next_near else ONE_BATCH)
             if not chunks:
                 return
             cost = LOOKUP_COST
@@ -193,7 +205,7 @@ class ScheduleReader:
         """Keep the record at `offset`, and others of its batch that are taken or will be soon.
         Yield the cost of each step."""
         yield LOOKUP_COST
-        chunks = self._read(offset, 1)
+        chunks = self._read(offset, ONE_BATCH)
         if not chunks:
             return
         header = read_header(chunks[0])

@@ -296,9 +296,9 @@ class Scheduler:
         for entry in [entry for entry, record in found.items() if record is None]:
             self.index.forget(entry)
         records = {entry: record for entry, record in found.items() if record is not None}
-        successors = await self._successors(records) if self.index.recurrences.states else {}
+        next_times = await self._next_times(records) if self.index.recurrences.states else {}
         await self._turns.next()
-        plan = DeliveryPlan(records, successors, target, self._calls.admitted, self._clock.wall_ms())
+        plan = DeliveryPlan(records, next_times, target, self._calls.admitted, self._clock.wall_ms())
         for partition in list(plan.batches):
             group = target.partitions[partition].group
             if self._cluster.live_leader(group)[0] is None and not self._cluster.unled_lately(group):
@@ -307,15 +307,17 @@ class Scheduler:
                 plan.refuse_partition(partition, self._failing[partition])
         return plan
 
-    async def _successors(self, records: Mapping[Entry, Record]) -> dict[Entry, int | str]:
+    async def _next_times(self, records: Mapping[Entry, Record]) -> dict[Entry, int | InvalidRule]:
         """For each recurring schedule, the time of the occurrence after the due one, or why it is unknown."""
-        found, now_ms, pace = dict[Entry, int | str](), self._now_ms(), Pace(self._turns)
+        found, now_ms, pace = dict[Entry, int | InvalidRule](), self._now_ms(), Pace(self._turns)
         for entry, record in records.items():
             if isinstance(timing := timing_of(record), RuleDeclaration):
                 try:  # a copied rule may need a higher level, or newer time zones
-                    found[entry] = timing.rule.next_ms(due_of(entry), now_ms) if self._may_recur else LEVEL_TOO_LOW
+                    if not self._may_recur:
+                        raise InvalidRule(LEVEL_TOO_LOW)
+                    found[entry] = timing.rule.next_ms(due_of(entry), now_ms)
                 except InvalidRule as invalid:
-                    found[entry] = str(invalid)
+                    found[entry] = invalid
                 if pace.spend(RULE_COST):
                     await pace.rest()
         return found

@@ -64,7 +64,7 @@ def quota_change_error(command: AlterQuotas) -> str:
 class Quotas:
     def __init__(self) -> None:
         self.rows: dict[Entity, dict[str, float]] = {}
-        """In the order of their latest changes. A change replaces an entity's values, and never modifies them."""
+        """The quotas, in the order of their last change. A change replaces an entity's values, never modifies them."""
 
     def apply(self, command: AlterQuotas) -> Result:
         problem, entity = quota_change_error(command), plain_entity(command.entity)

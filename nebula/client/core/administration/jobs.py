@@ -37,9 +37,9 @@ class JobInfo(NamedTuple):
     state: str
     """One of running, retrying, dead and ready. A consumer group's running jobs count as ready."""
     attempts: int | None
-    """Its failed attempts, if they are recorded."""
+    """The job's failed attempts, if they are recorded."""
     error: str | None
-    """Its last error, if that is recorded."""
+    """The job's last error, if that is recorded."""
     next_attempt: datetime | None
     """The due time of its retry."""
     worker: str | None
@@ -47,7 +47,7 @@ class JobInfo(NamedTuple):
     preview: str | None
     """The first 100 bytes of its value, as text."""
     record: Message | None
-    """Its record. Only `describe_job` gives it."""
+    """The job's record. Only `describe_job` gives it."""
     traceback: str | None
     """The traceback of a dead letter. Only `describe_job` gives it."""
 

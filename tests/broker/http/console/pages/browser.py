@@ -100,7 +100,7 @@ def fake() -> str:
     return f"http://127.0.0.1:{int(process.stdout.readline())}"
 
 
-class Looked:
+class ConsoleTab:
     """A page, and what went wrong in it."""
 
     def __init__(self, address: str, width: int = 1280, height: int = 860, theme: Any = "light", **more: Any) -> None:
@@ -111,7 +111,7 @@ class Looked:
         self.page.on("console", lambda said: self.wrong.append(said.text) if said.type == "error" else None)
         self.page.goto(address)
 
-    def __enter__(self) -> Looked:
+    def __enter__(self) -> ConsoleTab:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import base64
 
-from tests.broker.http.console.pages.browser import Looked, beside, fake
+from tests.broker.http.console.pages.browser import ConsoleTab, beside, fake
 from tests.support import ROOT
 
 FOLDER = ROOT / "docs" / "images"
@@ -39,16 +39,14 @@ It does so on an empty page, for the console's own lets nothing be fetched."""
 
 def main() -> None:
     """Take each picture light and dark."""
-    with Looked("about:blank") as press:
+    with ConsoleTab("about:blank") as press:
         for name, (scene, place, width, height, text) in SHOTS.items():
             for theme in ("light", "dark"):
-                with Looked(f"{fake()}/{scene}/{place}", width, height, theme, reduced_motion="reduce") as looked:
-                    looked.page.locator("main").get_by_text(text).first.wait_for()
-                    looked.page.wait_for_function("document.fonts.ready")
-                    looked.page.wait_for_timeout(
-                        1200
-                    )  # for the canvas and the plot, which tell nobody when they are done
-                    png = looked.page.screenshot()
+                with ConsoleTab(f"{fake()}/{scene}/{place}", width, height, theme, reduced_motion="reduce") as tab:
+                    tab.page.locator("main").get_by_text(text).first.wait_for()
+                    tab.page.wait_for_function("document.fonts.ready")
+                    tab.page.wait_for_timeout(1200)  # for the canvas and the plot, which tell nobody when they are done
+                    png = tab.page.screenshot()
                 path = FOLDER / f"{name}-{theme}.webp"
                 path.write_bytes(base64.b64decode(press.page.evaluate(WEBP, base64.b64encode(png).decode())))
                 print(path.name, path.stat().st_size // 1000, "kB")

@@ -10,7 +10,7 @@ from typing import Any
 from nebula.client import NebulaClient
 from nebula.ports import Ports
 from nebula.testing.processes import ProcessCluster, eventually
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab
 from tests.broker.http.console.pages.world import NASTY
 from tests.support.shared_clusters import shared
 
@@ -30,10 +30,10 @@ class ClusterTests(BrowserTestCase):
                 client.create_topic(TOPIC, 3)
                 client.publish(TOPIC, "k1", NASTY, partition=0)
 
-    def look(self, through: str, place: str) -> Looked:
-        looked = Looked(f"http://127.0.0.1:{Ports.of(self.cluster.port(through)).http}/{place}")
-        self.addCleanup(looked.page.close)
-        return looked
+    def look(self, through: str, place: str) -> ConsoleTab:
+        tab = ConsoleTab(f"http://127.0.0.1:{Ports.of(self.cluster.port(through)).http}/{place}")
+        self.addCleanup(tab.page.close)
+        return tab
 
     def others(self, leader: str) -> str:
         """A node to look through while `leader` is away."""
@@ -42,26 +42,26 @@ class ClusterTests(BrowserTestCase):
     def test_from_a_form_to_a_record(self) -> None:
         """Broken: the pages and the nodes' API do not fit together,
         or a record takes over the browser of whoever finds it."""
-        looked = self.look("n1", f"#/topics/{TOPIC}")
-        looked.page.get_by_role("button", name="Publish").first.click()
-        looked.page.get_by_label("Value", exact=True).fill('{"order": 7, "note": "<b>now</b>"}')
-        looked.page.locator("dialog").get_by_role("button", name="Publish").click()
-        looked.page.get_by_text(re.compile("Published to seen-. at offset")).wait_for()
-        looked.page.keyboard.press("Escape")
-        main = looked.page.locator("main")
+        tab = self.look("n1", f"#/topics/{TOPIC}")
+        tab.page.get_by_role("button", name="Publish").first.click()
+        tab.page.get_by_label("Value", exact=True).fill('{"order": 7, "note": "<b>now</b>"}')
+        tab.page.locator("dialog").get_by_role("button", name="Publish").click()
+        tab.page.get_by_text(re.compile("Published to seen-. at offset")).wait_for()
+        tab.page.keyboard.press("Escape")
+        main = tab.page.locator("main")
         main.get_by_text(NASTY).wait_for()
-        looked.go(f"#/topics/{TOPIC}?value=order%3D7")
+        tab.go(f"#/topics/{TOPIC}?value=order%3D7")
         main.get_by_text("<b>now</b>").click()
         main.get_by_text('"<b>now</b>"', exact=True).wait_for()
         self.assertEqual((main.get_by_text(NASTY).count(), main.locator("img, b:text('now')").count()), (0, 0))
-        self.assertEqual(looked.wrong, [])
+        self.assertEqual(tab.wrong, [])
 
-    def steps(self, looked: Looked, lost: str) -> bool:
+    def steps(self, tab: ConsoleTab, lost: str) -> bool:
         """Has the newest row about a lost node its steps, in numbers that every browser can read?"""
 
         def told(path: str) -> Any:
             return json.loads(
-                looked.page.request.get(f"{looked.page.url.partition('#')[0]}api/{path}").text(),
+                tab.page.request.get(f"{tab.page.url.partition('#')[0]}api/{path}").text(),
                 parse_constant=self.fail,
             )
 
@@ -73,8 +73,8 @@ class ClusterTests(BrowserTestCase):
         """Broken: while a node fails, the page shows a leader that the nodes do not have,
         or old numbers as new ones."""
         old = self.cluster.leader_of(TOPIC, 0)
-        looked = self.look(self.others(old), f"#/raft?open={TOPIC}-0")
-        main = looked.page.locator("main")
+        tab = self.look(self.others(old), f"#/raft?open={TOPIC}-0")
+        main = tab.page.locator("main")
         main.locator(".copy").get_by_text(f"{old} leads").wait_for()
         self.cluster.processes[old].send_signal(signal.SIGSTOP)
         try:
@@ -90,7 +90,7 @@ class ClusterTests(BrowserTestCase):
         self.addCleanup(self.cluster.restart, old)
         new = eventually("another leader", lambda: (now := self.cluster.leader_of(TOPIC, 0)) != old and now)
         main.locator(".copy").get_by_text(f"{new} leads").wait_for()
-        looked.go("#/")
+        tab.go("#/")
         main.get_by_text(re.compile(f"One more failure.*{old}")).wait_for()
-        eventually("what happened to the node", lambda: self.steps(looked, old))
-        self.assertEqual(looked.wrong, [])
+        eventually("what happened to the node", lambda: self.steps(tab, old))
+        self.assertEqual(tab.wrong, [])

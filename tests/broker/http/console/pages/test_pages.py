@@ -12,7 +12,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import eventually
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked, fake, packages
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab, fake, packages
 from tests.broker.http.console.pages.fake import Api
 from tests.broker.http.console.pages.world import NASTY
 from tests.broker.http.responses import TYPES as ANSWERS
@@ -59,84 +59,84 @@ def tell(scene: str, path: str) -> Any:
 class PageTests(BrowserTestCase):
     """What people see and press."""
 
-    def look(self, scene: str, place: str = "", **more: Any) -> Looked:
-        looked = Looked(f"{fake()}/{scene}/{place}", **more)
-        self.addCleanup(looked.page.close)
-        return looked
+    def look(self, scene: str, place: str = "", **more: Any) -> ConsoleTab:
+        tab = ConsoleTab(f"{fake()}/{scene}/{place}", **more)
+        self.addCleanup(tab.page.close)
+        return tab
 
-    def see(self, looked: Looked, text: str) -> None:
+    def see(self, tab: ConsoleTab, text: str) -> None:
         """Wait for a text in the page itself."""
-        looked.page.locator("main, dialog").get_by_text(text).first.wait_for()
+        tab.page.locator("main, dialog").get_by_text(text).first.wait_for()
 
     def test_for_everybody(self) -> None:
         """Broken: a page shows nothing, or people with a screen reader, weak eyes or a phone cannot use it."""
         for theme, width, scene in (("light", 1280, "three"), ("dark", 400, "three")):
-            looked = self.look(scene, theme=theme, width=width)
+            tab = self.look(scene, theme=theme, width=width)
             for place, text in PLACES.items():
-                looked.go(place)
-                self.see(looked, text)
-                self.assertEqual(looked.violations() if width == 1280 or len(place) < 10 else [], [], place)
-                beyond = looked.page.evaluate("document.documentElement.scrollWidth - innerWidth")
+                tab.go(place)
+                self.see(tab, text)
+                self.assertEqual(tab.violations() if width == 1280 or len(place) < 10 else [], [], place)
+                beyond = tab.page.evaluate("document.documentElement.scrollWidth - innerWidth")
                 self.assertLessEqual(beyond, 0, f"{place} is wider than the screen of {width} pixels")
-            self.assertEqual(looked.wrong, [])
+            self.assertEqual(tab.wrong, [])
 
     def test_keyboard(self) -> None:
         """Broken: whoever has no mouse, or does not want one, cannot get to a record."""
-        looked = self.look("three")
-        self.see(looked, "What may I stop?")
-        press = looked.page.keyboard.press
+        tab = self.look("three")
+        self.see(tab, "What may I stop?")
+        press = tab.page.keyboard.press
         for key in ("g", "t"):
             press(key)
-        self.see(looked, "stock-levels")
+        self.see(tab, "stock-levels")
         for key in ("j", "j", "j", "j", "k", "j", "Enter"):
             press(key)
-        self.see(looked, "k38600")
+        self.see(tab, "k38600")
         for key in ("j", "Enter"):
             press(key)
-        self.see(looked, "Publish again…")
+        self.see(tab, "Publish again…")
         press("Escape")
-        looked.page.get_by_text("Publish again…").wait_for(state="detached")
+        tab.page.get_by_text("Publish again…").wait_for(state="detached")
         press("Escape")
-        self.see(looked, "stock-levels")
+        self.see(tab, "stock-levels")
         press("/")
-        looked.page.keyboard.type("bill")
-        looked.page.locator(".found").get_by_text("billing").wait_for()
+        tab.page.keyboard.type("bill")
+        tab.page.locator(".found").get_by_text("billing").wait_for()
         press("Enter")
-        self.see(looked, "connection closed")
+        self.see(tab, "connection closed")
         press("?")
-        self.see(looked, "next and previous row")
+        self.see(tab, "next and previous row")
         press("Escape")
-        looked.page.locator("dialog").wait_for(state="detached")  # it takes the keys until it is gone
+        tab.page.locator("dialog").wait_for(state="detached")  # it takes the keys until it is gone
         press("Space")
-        looked.page.locator(".seen").get_by_text("paused").wait_for()
+        tab.page.locator(".seen").get_by_text("paused").wait_for()
 
     def test_hostile_record(self) -> None:
         """Broken: a record takes over the browser of whoever looks at it, and with it the cluster."""
-        looked = self.look("three", "#/topics/orders?value=onerror")
-        self.see(looked, NASTY)
-        looked.page.get_by_text(NASTY).first.click()
-        self.see(looked, "Publish again…")
-        self.assertEqual(looked.page.locator("main img").count(), 0)
-        self.assertNotIn("taken", looked.page.title())
+        tab = self.look("three", "#/topics/orders?value=onerror")
+        self.see(tab, NASTY)
+        tab.page.get_by_text(NASTY).first.click()
+        self.see(tab, "Publish again…")
+        self.assertEqual(tab.page.locator("main img").count(), 0)
+        self.assertNotIn("taken", tab.page.title())
         with self.assertRaisesRegex(Exception, "Content Security Policy|unsafe-eval"):
-            looked.page.add_script_tag(content="document.title = 'taken'")
+            tab.page.add_script_tag(content="document.title = 'taken'")
 
     def test_changes(self) -> None:
         """Broken: the console does something else than its form says, or does it without being told to."""
         tell("three", "reset")
-        looked = self.look("three", "#/groups/search-index")
-        page = looked.page
+        tab = self.look("three", "#/groups/search-index")
+        page = tab.page
         page.get_by_role("button", name="Reset…").click()
-        self.see(looked, "read 82 records of orders again")
+        self.see(tab, "read 82 records of orders again")
         self.assertEqual(tell("three", "actions"), [])
         page.get_by_role("button", name="Reset", exact=True).click()
         page.locator("dialog").wait_for(state="detached")
-        looked.go("#/topics/orders")
+        tab.go("#/topics/orders")
         page.get_by_role("button", name="Publish").first.click()
         page.get_by_label("Key", exact=True).fill("k1")
         page.get_by_label("Value", exact=True).fill("hello")
         page.locator("dialog").get_by_role("button", name="Publish").click()
-        self.see(looked, "publish is done")
+        self.see(tab, "publish is done")
         reset = ["group-reset", {"group": "search-index", "topic": "stock-levels", "to": "earliest"}]
         record = ["publish", {"topic": "orders", "key": "k1", "value": "hello", "headers": [], "partition": None}]
         self.assertEqual(tell("three", "actions"), [reset, record])
@@ -144,17 +144,17 @@ class PageTests(BrowserTestCase):
     def test_rights(self) -> None:
         """Broken: the button beside a right takes away another one, or nobody sees that a cluster is open."""
         tell("three", "reset")
-        looked = self.look("three", "#/rights?unused=1")
-        page = looked.page
+        tab = self.look("three", "#/rights?unused=1")
+        page = tab.page
         page.get_by_role("button", name=f"Remove: old-import may write topic {NASTY}").click()
-        self.see(looked, "right-remove would be done")
+        self.see(tab, "right-remove would be done")
         page.locator("dialog").get_by_role("button", name="Remove").click()
         page.locator("dialog").wait_for(state="detached")
         page.get_by_role("button", name="Add an ACL").click()
         dialog = page.locator("dialog")
         dialog.get_by_label("User", exact=True).fill("alice")
         dialog.get_by_label("Name", exact=True).fill("orders")
-        self.see(looked, "right-add would be done")
+        self.see(tab, "right-add would be done")
         dialog.get_by_role("button", name="Add").click()
         dialog.wait_for(state="detached")
         done = [(name, body["user"], body["do"], body["name"]) for name, body in tell("three", "actions")]
@@ -168,30 +168,30 @@ class PageTests(BrowserTestCase):
 
     def test_who_may_not_see_the_cluster(self) -> None:
         """Broken: a user who may read a topic sees nothing of it in the console."""
-        looked = self.look("alice", "#/nodes/n3")
-        self.see(looked, "alice is not authorized to describe the cluster")
-        looked.page.get_by_role("link", name="orders").first.click()
-        self.see(looked, "k38600")
-        self.assertEqual(looked.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups", "Schemas"])
-        self.assertEqual((looked.page.get_by_role("button", name="Publish").count(), looked.violations()), (0, []))
+        tab = self.look("alice", "#/nodes/n3")
+        self.see(tab, "alice is not authorized to describe the cluster")
+        tab.page.get_by_role("link", name="orders").first.click()
+        self.see(tab, "k38600")
+        self.assertEqual(tab.page.locator("nav.pages a").all_inner_texts(), ["Topics", "Groups", "Schemas"])
+        self.assertEqual((tab.page.get_by_role("button", name="Publish").count(), tab.violations()), (0, []))
 
     def test_chaos(self) -> None:
         """Broken: the demo's page breaks another node than the one that was pressed,
         or does not say what became of the records."""
-        looked = self.look("chaos", "#/chaos")
-        self.see(looked, "4,711")
-        self.assertEqual(looked.violations(), [])
-        notes, buttons = looked.page.locator("main .note.warn"), looked.page.locator(".deeds").last
+        tab = self.look("chaos", "#/chaos")
+        self.see(tab, "4,711")
+        self.assertEqual(tab.violations(), [])
+        notes, buttons = tab.page.locator("main .note.warn"), tab.page.locator(".deeds").last
         self.assertGreater(
             notes.first.bounding_box()["y"], buttons.bounding_box()["y"], "notes would push the buttons down"
         )
-        looked.page.get_by_role("button", name="Kill n3").dblclick()
-        looked.page.get_by_role("button", name="n2 – n3").click()
+        tab.page.get_by_role("button", name="Kill n3").dblclick()
+        tab.page.get_by_role("button", name="n2 – n3").click()
         orders = [{"do": "kill", "node": "n3"}, {"do": "cut", "node": "n2", "other": "n3"}]
         eventually("the orders", lambda: [body for _, body in tell("chaos", "actions")] == orders)
-        looked = self.look("three", "#/chaos")
-        self.see(looked, "What may I stop?")
-        self.assertEqual(looked.page.get_by_role("link", name="Chaos").count(), 0)
+        tab = self.look("three", "#/chaos")
+        self.see(tab, "What may I stop?")
+        self.assertEqual(tab.page.get_by_role("link", name="Chaos").count(), 0)
 
     def test_a_name_typed_at_once(self) -> None:
         """Broken: letters are lost while somebody types a topic's name, and a topic of another name is made."""
@@ -202,39 +202,39 @@ class PageTests(BrowserTestCase):
 
     def test_where_one_is(self) -> None:
         """Broken: tabs and members look alike, a wrong address looks right, or a key is looked for among names only."""
-        looked = self.look("dying", "#/nowhere")
+        tab = self.look("dying", "#/nowhere")
         for text in ("There is no page “nowhere”", "no active consumers"):
-            self.see(looked, text)
-        self.assertEqual(looked.violations(), [])
-        looked.go("#/groups/billing")
-        self.see(looked, "cli-84 …4-1f0c")
-        eventually("the title", lambda: looked.page.title() == "billing – Groups – Nebula")
-        looked.page.get_by_label("Search topics").fill("k38597")
-        looked.page.get_by_role("link", name="Search keys of").first.click()
-        self.see(looked, "1 found")
+            self.see(tab, text)
+        self.assertEqual(tab.violations(), [])
+        tab.go("#/groups/billing")
+        self.see(tab, "cli-84 …4-1f0c")
+        eventually("the title", lambda: tab.page.title() == "billing – Groups – Nebula")
+        tab.page.get_by_label("Search topics").fill("k38597")
+        tab.page.get_by_role("link", name="Search keys of").first.click()
+        self.see(tab, "1 found")
 
     def test_a_time_line(self) -> None:
         """Broken: a fail-over cannot be opened, or not by those who use the keyboard or a screen reader."""
-        looked = self.look("dying")
-        self.see(looked, "n1 lost")
-        looked.page.wait_for_load_state("networkidle")  # a page that is still being drawn may miss a key
-        looked.page.get_by_role("button", name="n1 lost").press("Enter")
-        self.see(looked, "All 8 partitions have a leader")
-        self.assertEqual(looked.violations(), [])
-        looked.page.keyboard.press("Escape")
-        looked.page.locator("dialog").wait_for(state="detached")
+        tab = self.look("dying")
+        self.see(tab, "n1 lost")
+        tab.page.wait_for_load_state("networkidle")  # a page that is still being drawn may miss a key
+        tab.page.get_by_role("button", name="n1 lost").press("Enter")
+        self.see(tab, "All 8 partitions have a leader")
+        self.assertEqual(tab.violations(), [])
+        tab.page.keyboard.press("Escape")
+        tab.page.locator("dialog").wait_for(state="detached")
 
     def test_a_node_falls_silent(self) -> None:
         """Broken: the page goes on to show what a node said before it fell silent, as if it were so now."""
         tell("three", "reset")
-        looked = self.look("three", "#/raft?open=orders-3")
-        self.see(looked, "n1 leads")
+        tab = self.look("three", "#/raft?open=orders-3")
+        self.see(tab, "n1 leads")
         tell("three", "down?n1=silent")
-        self.see(looked, "n1 unreachable")
-        self.see(looked, "n2 leads")
-        looked.go("#/nodes")
-        self.see(looked, "unreachable 12 s")
-        row = looked.page.get_by_role("row").filter(has_text="n1").first
+        self.see(tab, "n1 unreachable")
+        self.see(tab, "n2 leads")
+        tab.go("#/nodes")
+        self.see(tab, "unreachable 12 s")
+        row = tab.page.get_by_role("row").filter(has_text="n1").first
         self.assertTrue(re.search(r"n1\s*unreachable 12 s\s*(–\s*)+$", row.inner_text()), row.inner_text())
         self.assertEqual(row.locator(".cell.off").count(), 1)
         tell("three", "reset")
@@ -242,8 +242,8 @@ class PageTests(BrowserTestCase):
     def test_how_far_one_can_look_back(self) -> None:
         """Broken: most of the slider leads to a time that no node remembers,
         and whoever pulls it sees nothing but question marks."""
-        looked = self.look("dying", "#/raft")
-        slider = looked.page.get_by_label("Look back, in seconds")
+        tab = self.look("dying", "#/raft")
+        slider = tab.page.get_by_label("Look back, in seconds")
         eventually("the nodes say what they remember", lambda: -900 < int(slider.get_attribute("min") or 0) <= -600)
 
     def test_what_changed_in_the_past(self) -> None:
@@ -305,9 +305,9 @@ class PageTests(BrowserTestCase):
 
     def test_rebalances(self) -> None:
         """Broken: a rebalance's cause and duration run together, or a superseded one is in progress for ever."""
-        looked = self.look("three", "#/groups/billing")
-        self.see(looked, "Superseded by another rebalance")
-        rows = looked.page.locator(".events li")
+        tab = self.look("three", "#/groups/billing")
+        self.see(tab, "Superseded by another rebalance")
+        rows = tab.page.locator(".events li")
         self.assertEqual(
             rows.first.locator("p").all_inner_texts(),
             ["member cli-e8 sent no heartbeat for 45.0 s", "Took 200 ms, 3 → 2 members"],
@@ -316,38 +316,38 @@ class PageTests(BrowserTestCase):
 
     def test_a_phone_while_a_node_is_down(self) -> None:
         """Broken: long states break the topics' names or cut off a table, or selecting a partition shows nothing."""
-        looked = self.look("dying", "#/topics", width=390, height=800)
-        name = looked.page.get_by_role("link", name="payments")
+        tab = self.look("dying", "#/topics", width=390, height=800)
+        name = tab.page.get_by_role("link", name="payments")
         self.assertEqual(name.evaluate("link => link.getClientRects().length"), 1)
-        looked.go("#/nodes")
-        self.see(looked, "unreachable 12 s")
-        self.assertEqual(looked.page.locator(".wrap").first.evaluate("box => box.scrollWidth - box.clientWidth"), 0)
-        looked.go("#/raft")
-        looked.page.get_by_role("link", name="audit-0").click()
-        replica = looked.page.locator(".copy").first
+        tab.go("#/nodes")
+        self.see(tab, "unreachable 12 s")
+        self.assertEqual(tab.page.locator(".wrap").first.evaluate("box => box.scrollWidth - box.clientWidth"), 0)
+        tab.go("#/raft")
+        tab.page.get_by_role("link", name="audit-0").click()
+        replica = tab.page.locator(".copy").first
         eventually("the replicas are in view", lambda: 0 < replica.bounding_box()["y"] < 800)
 
     def test_many_partitions(self) -> None:
         """Broken: with 5,000 partitions the page becomes slow, because it draws or fetches more than anybody sees."""
-        looked = self.look("many")
+        tab = self.look("many")
         received: dict[str, int] = {}  # by address, for the page asks again as long as it is open
 
         def note(request: Any) -> None:
             received[request.url] = request.sizes()["responseBodySize"]
 
-        looked.page.on("requestfinished", note)
-        looked.page.reload()
+        tab.page.on("requestfinished", note)
+        tab.page.reload()
         for place, text in (
             ("#/", "Partition leaders"),
             ("#/raft", "stream-000-0"),
             ("#/topics", "stream-000"),
             ("#/groups", "reader-00"),
         ):
-            looked.go(place)
-            self.see(looked, text)
-            self.assertLess(looked.page.evaluate("document.querySelectorAll('*').length"), MAX_ELEMENTS, place)
+            tab.go(place)
+            self.see(tab, text)
+            self.assertLess(tab.page.evaluate("document.querySelectorAll('*').length"), MAX_ELEMENTS, place)
         self.assertLess(sum(received.values()), MAX_BYTES)
-        self.assertEqual(looked.wrong, [])
+        self.assertEqual(tab.wrong, [])
 
 
 class SourceTests(SynchronousTestCase):

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 
 from nebula import NebulaClient
 from nebula.testing.processes import ProcessCluster, eventually, free_base
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab
 from tests.schemas.asking import NodePort
 from tests.support import ROOT
 from tests.support.tools import need
@@ -64,8 +64,8 @@ class ProxyTests(BrowserTestCase):
     def test_event_source(self) -> None:
         """If this failed, a page behind the manual's proxy would stop getting records after a restart,
         or skip some of a new topic."""
-        with Looked(self.origin) as looked:
-            page = looked.page
+        with ConsoleTab(self.origin) as tab:
+            page = tab.page
             page.evaluate(FOLLOW)
             self.assertEqual(page.evaluate(POST, ["/topics/rooms/records?key=k", "second"]), 200)
             page.wait_for_function("seen.length == 2")
@@ -93,13 +93,13 @@ class ProxyTests(BrowserTestCase):
         """If this failed, an allowed page could not publish, or any other page could,
         or an allowed one could read the console."""
         records = f"{self.node.url}/topics/rooms/records"
-        with Looked(self.origin) as looked:
-            self.assertEqual(looked.page.evaluate(POST, [records, "allowed"]), 200)
+        with ConsoleTab(self.origin) as tab:
+            self.assertEqual(tab.page.evaluate(POST, [records, "allowed"]), 200)
             read = "url => fetch(url).then(response => response.status, () => 'blocked')"
-            self.assertEqual(looked.page.evaluate(read, f"{self.node.url}/api/records?topic=rooms"), "blocked")
-        with Looked(self.origin.replace("127.0.0.1", "localhost")) as looked:
-            self.assertEqual(looked.page.evaluate(POST, [records, "foreign"]), "blocked")
-            self.assertEqual(looked.page.evaluate(POST, ["/topics/rooms/records", "foreign"]), 403)
+            self.assertEqual(tab.page.evaluate(read, f"{self.node.url}/api/records?topic=rooms"), "blocked")
+        with ConsoleTab(self.origin.replace("127.0.0.1", "localhost")) as tab:
+            self.assertEqual(tab.page.evaluate(POST, [records, "foreign"]), "blocked")
+            self.assertEqual(tab.page.evaluate(POST, ["/topics/rooms/records", "foreign"]), 403)
         self.assertEqual(
             sorted(row["value"] for row in self.node("GET", "/topics/rooms/records").rows), ["allowed", "first"]
         )

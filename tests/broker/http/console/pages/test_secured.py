@@ -11,7 +11,7 @@ from pathlib import Path
 
 from nebula.client import NebulaClient
 from nebula.ports import Ports
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab
 from tests.support.shared_clusters import shared
 from tests.support.tools import need
 
@@ -34,7 +34,7 @@ class SecuredTests(BrowserTestCase):
             client.publish("news", "k1", "hello from the console")
         credentials = {"username": user, "password": password}
         address = f"http://127.0.0.1:{Ports.of(cluster.port('n1')).http}/#/topics/news"
-        tab = Looked(address, http_credentials=credentials)
+        tab = ConsoleTab(address, http_credentials=credentials)
         self.addCleanup(tab.page.close)
         tab.page.get_by_role("button", name="Copy as…").click()
         tab.page.locator("dialog .command").nth(3).wait_for()

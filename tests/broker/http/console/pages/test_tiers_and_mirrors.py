@@ -7,7 +7,7 @@ from urllib.request import urlopen
 
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab
 from tests.broker.http.responses import unlike
 from tests.broker.mirrors.pair import Pair
 from tests.support.s3_server import S3Server
@@ -23,8 +23,8 @@ class PageTests(BrowserTestCase):
     """Each test goes from the empty page to a failure."""
 
     def open(self, broker: Broker, place: str) -> None:
-        self.looked = Looked(f"{broker.registry_url}/{place}")
-        self.page = self.looked.page
+        self.tab = ConsoleTab(f"{broker.registry_url}/{place}")
+        self.page = self.tab.page
         self.addCleanup(self.page.close)
 
     def see(self, text: str) -> None:
@@ -56,15 +56,15 @@ class PageTests(BrowserTestCase):
         self.see("Local start")
         expected = ["3", "3", "4", "1.6 kB", "4.8 kB", "1.6 kB"]
         eventually("three segments are only in the bucket", lambda: self.first_row()[3:] == expected)
-        self.looked.check_view("tiers-topic")
+        self.tab.check_view("tiers-topic")
         server.kill()
         client.publish("clicks", None, "x" * 1500)
         self.see("The object store has failed")
-        self.looked.go("#/tiers")
+        self.tab.go("#/tiers")
         self.see(server.url)
         self.see("The object store has failed")
         eventually("two records are pending", lambda: self.first_row()[-1] == "3.1 kB")
-        self.looked.check_view("tiers-failing")
+        self.tab.check_view("tiers-failing")
 
     def test_mirrors(self) -> None:
         """If this failed, operators could not see how far a mirror is, or why it has stopped."""
@@ -86,14 +86,14 @@ class PageTests(BrowserTestCase):
         pair.old.client.delete_topic("payments")
         self.see("payments-0, payments-1 are stopped")
         self.see("no longer has the topic")
-        self.looked.check_view("mirror-stopped")
+        self.tab.check_view("mirror-stopped")
         self.follow("orders-0")
         self.see("This topic is a mirror of")
         self.assertEqual(self.page.get_by_role("button", name="Publish", exact=True).count(), 0)
-        self.looked.go("#/mirrors")
+        self.tab.go("#/mirrors")
         self.see("Last contact")
         self.assertEqual(self.first_row()[:3], ["old", "stopped", "orders|payments"])
-        self.looked.check_view("mirrors")
+        self.tab.check_view("mirrors")
         pair.new.mirror("promote", "old", "--now")
         self.follow("old")
         self.see("This mirror was promoted")

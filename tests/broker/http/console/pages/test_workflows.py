@@ -10,7 +10,7 @@ from functools import cache
 from nebula.client import GiveUp
 from nebula.errors.client import ProducerFenced, TransactionAborted
 from nebula.testing.processes import eventually
-from tests.broker.http.console.pages.browser import BrowserTestCase, Looked
+from tests.broker.http.console.pages.browser import BrowserTestCase, ConsoleTab
 from tests.broker.http.console.test_workflows_api import ConsoleBroker
 
 TIER = "full"
@@ -32,8 +32,8 @@ class WorkflowTests(BrowserTestCase):
 
     def setUp(self) -> None:
         self.client = broker().client()
-        self.looked = Looked(broker().registry_url)
-        self.page = self.looked.page
+        self.tab = ConsoleTab(broker().registry_url)
+        self.page = self.tab.page
         self.dialog = self.page.locator("dialog")
         self.addCleanup(self.page.close)
 
@@ -59,21 +59,21 @@ class WorkflowTests(BrowserTestCase):
         )
         self.client.publish("reminders", "eve", "Report", cron="0 3 1 1 *", zone="Asia/Tokyo", schedule_id="yearly")
         self.client.publish("reminders", "eve", "Probe", every=timedelta(minutes=90), schedule_id="probe")
-        self.looked.go("#/schedules")
+        self.tab.go("#/schedules")
         self.see("reminders has 1 scheduled record past due")
         self.see("failing")
-        self.looked.check_view("schedules")
+        self.tab.check_view("schedules")
         self.page.get_by_role("link", name="reminders", exact=True).click()
         self.see("late by up to")
-        self.looked.go("#/topics/reminders/schedules")
+        self.tab.go("#/topics/reminders/schedules")
         self.see("Configs")
         self.see("Records are waiting: the schedule at offset 1: reminders has no partition 1")
         self.see("0 3 1 1 * Asia/Tokyo")
         self.see("every 90 minutes")
-        self.looked.check_view("schedules-topic")
+        self.tab.check_view("schedules-topic")
         self.page.get_by_role("link", name="invoice-7").click()
         self.page.locator(".opened").get_by_text("Please pay").wait_for()
-        self.looked.go("#/raft")
+        self.tab.go("#/raft")
         self.see("__schedules.reminders-0")
         names = self.page.locator("td .name").all_inner_texts()
         self.assertEqual(names[-2:], ["controller", "__schedules.reminders-0"])
@@ -89,13 +89,13 @@ class WorkflowTests(BrowserTestCase):
         text = '{"id": 1234567890123456789, "price": 10.10, "7": 1e400, "id2": 1, "id2": "a\\"}"}'
         self.client.create_topic("ids", 1)
         self.client.publish_many("ids", [(None, text), (None, '{"id": 1234567890123456788, "price": 10.2}')])
-        self.looked.go("#/topics/ids?open=0%2F0")
+        self.tab.go("#/topics/ids?open=0%2F0")
         lines = ["id: 1234567890123456789", "price: 10.10", "7: 1e400", "id2: 1", 'id2: "a\\"}"']
         self.assertEqual(self.page.locator(".tree").inner_text().splitlines(), lines)
         self.press("text")
         self.assertEqual("".join(self.page.locator(".opened pre").inner_text().split()), "".join(text.split()))
         for number in ("1234567890123456789", "10.10"):
-            self.looked.go("#/topics/ids?open=0%2F0")
+            self.tab.go("#/topics/ids?open=0%2F0")
             self.see("2 found")
             self.press("tree")
             self.press(number)
@@ -115,10 +115,10 @@ class WorkflowTests(BrowserTestCase):
         ]
         for key, value, headers in records:
             offset = self.client.publish("again", key, value, headers=headers, partition=2)["offset"]
-            self.looked.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
+            self.tab.go(f"#/topics/again?partition=2&offset={offset}&open=2%2F{offset}")
             self.press("Publish again…")
             if value == avro:
-                self.looked.check_view("publish")
+                self.tab.check_view("publish")
             self.press("Publish")
             self.see(f"Published to again-2 at offset {offset + 1}")
             self.page.keyboard.press("Escape")
@@ -126,7 +126,7 @@ class WorkflowTests(BrowserTestCase):
         stored = [(each.key, each.value, tuple(each.headers)) for each in self.client.consume("again", until_end=True)]
         self.assertEqual(stored, [record for record in records for _ in range(2)])
         self.client.publish("again", None, "x" * 70_000, partition=0)
-        self.looked.go("#/topics/again?open=0%2F0")
+        self.tab.go("#/topics/again?open=0%2F0")
         self.see("cannot publish it again")
 
     def test_schemas(self) -> None:
@@ -134,24 +134,24 @@ class WorkflowTests(BrowserTestCase):
         self.client.create_topic("payments", 1)
         self.client.publish("payments", "k1", self.register("payments-value", AVRO % "") + b"\x54")
         self.register("payments-value", AVRO % CURRENCY)
-        self.looked.go("#/schemas?q=pay")
+        self.tab.go("#/schemas?q=pay")
         self.see("Avro, version 2")
-        self.looked.check_view("subjects")
-        self.looked.go("#/topics/payments?open=0%2F0")
+        self.tab.check_view("subjects")
+        self.tab.go("#/topics/payments?open=0%2F0")
         self.press("hex")
         self.assertRegex(self.page.locator(".opened pre").inner_text(), r"00 00 00 00 0\d 54")
-        self.looked.check_view("record")
+        self.tab.check_view("record")
         self.page.locator(".opened").get_by_role("link", name="Schema").click()
         self.page.get_by_role("link", name="payments-value, version 1").click()
         self.page.get_by_role("heading", name="Version 1").wait_for()
-        self.looked.check_view("schema")
+        self.tab.check_view("schema")
         self.page.get_by_label("Compare with").select_option("2")
         self.see("5 lines added, 0 removed")
         self.assertIn('"currency"', " ".join(self.page.locator(".diff ins").all_inner_texts()))
-        self.looked.check_view("diff")
+        self.tab.check_view("diff")
         diff = "async () => (await import('./console/schemas.js')).diff([...'abcde'], [...'xacdyf']).flat().join('')"
         self.assertEqual(self.page.evaluate(diff), "+x a-b c d-e+y+f")
-        self.looked.go("#/schemas/missing")
+        self.tab.go("#/schemas/missing")
         self.see("Subject 'missing' not found")
 
     def test_dead_letters_by_error(self) -> None:
@@ -168,24 +168,24 @@ class WorkflowTests(BrowserTestCase):
         self.client.publish_many("hooks", [(None, "job")] * 15)
         self.client.run(call, "hooks", group="webhooks", protocol="share", tries=1, timeout=1)
         self.client.run(call, "hooks", group="archive", tries=1, timeout=1)
-        self.looked.go("#/groups")
+        self.tab.go("#/groups")
         numbers = self.page.get_by_role("row", name="webhooks").locator("td.num")
         lag, letters = numbers.nth(1), numbers.nth(3)
         letters.get_by_text("15", exact=True).wait_for()
         lag.get_by_text("0", exact=True).wait_for()  # it is 15 too in a sample from before the jobs ended
-        self.looked.check_view("groups-with-letters")
+        self.tab.check_view("groups-with-letters")
         for group in ("archive", "webhooks"):
-            self.looked.go(f"#/groups/{group}")
+            self.tab.go(f"#/groups/{group}")
             self.page.get_by_role("heading", name=group).wait_for()
             self.see("holds 15 dead letters of this group")
             self.assertEqual(
                 self.page.get_by_role("table", name="by error").locator("td.num").all_inner_texts(), ["12", "3"]
             )
-            self.looked.check_view(f"letters-{group}")
+            self.tab.check_view(f"letters-{group}")
         self.page.get_by_role("link", name="ConnectionError").click()
         self.see("hooks.example is down")
         self.assertNotIn("no customer", self.page.locator("main").inner_text())
-        self.looked.go("#/groups/webhooks")
+        self.tab.go("#/groups/webhooks")
         self.press("Send back…")
         self.see("15 records would be sent back to hooks")
         self.press("Send back")
@@ -222,28 +222,28 @@ class WorkflowTests(BrowserTestCase):
         """Broken: an operator cannot get from the overview to the error, pause the queue, and run the retries."""
         done = self.start_failing_worker(is_up := threading.Event())
         self.see("has 38 jobs waiting for a retry and 2 dead letters")
-        self.looked.check_view("outage-overview")
+        self.tab.check_view("outage-overview")
         self.page.get_by_role("list", name="need attention").get_by_role("link", name="senders").click()
         self.press("Pause…")
         self.see("senders would be paused until it is resumed")
         self.press("Pause")
         self.see("The queue is paused until it is resumed")
-        self.looked.check_view("outage-queue")
+        self.tab.check_view("outage-queue")
         self.page.get_by_role("link", name="ConnectionError: <b>partner</b> is down").click()
         rows = self.page.get_by_role("table", name="Jobs", exact=True).locator("tbody tr")
         self.see("<i>user")
         self.assertEqual(rows.count(), 30)
-        self.looked.check_view("outage-jobs")
+        self.tab.check_view("outage-jobs")
         self.press("Next")
         eventually("the second page", lambda: rows.count() == 5)
 
         self.page.get_by_role("link", name="LookupError: user #").click()
         self.press("invoices-0@3")
         self.dialog.get_by_text("<i>user3</i>").wait_for()
-        self.looked.check_view("outage-job")
+        self.tab.check_view("outage-job")
         self.press("Discard…")
         self.see("never runs again")
-        self.looked.check_view("outage-discard")
+        self.tab.check_view("outage-discard")
         self.confirm("Discard", "1 job of senders would be discarded")
 
         is_up.set()
@@ -254,7 +254,7 @@ class WorkflowTests(BrowserTestCase):
         self.press("dead 2")
         self.press("invoices-0@1")
         self.dialog.get_by_text("Traceback").wait_for()
-        self.looked.check_view("outage-letter")
+        self.tab.check_view("outage-letter")
         self.press("Send back…")
         self.confirm("Send back", "1 record would be sent back")
         self.assertEqual(done, [])
@@ -266,15 +266,15 @@ class WorkflowTests(BrowserTestCase):
     def test_queue(self) -> None:
         """Broken: a queue with delayed jobs looks stuck, or its dead letters cannot be sent back."""
         broker().stuck_queue("mails").close()
-        self.looked.go("#/groups/mails")
+        self.tab.go("#/groups/mails")
         self.see("the next is due in 60 min")
         self.see("holds 1 dead letter")
         self.assertEqual(self.page.locator(".fact dd:not(.more)").all_inner_texts(), ["0", "0", "1", "1"])
         self.assertEqual(self.page.locator("main .note.warn").count(), 0)
-        self.looked.check_view("queue")
+        self.tab.check_view("queue")
         self.press("Send back…")
         self.see("1 record would be sent back to mails")
-        self.looked.check_view("resend")
+        self.tab.check_view("resend")
         self.press("Send back")
         self.see("1 record went back to mails")
         self.press("Done")
@@ -295,7 +295,7 @@ class WorkflowTests(BrowserTestCase):
             jobs.commit()
         self.client.publish_many("texts", [(None, "waiting")] * 28)
         problem = "28 jobs are waiting, and no worker is running."
-        self.looked.go("#/groups?q=texts")
+        self.tab.go("#/groups?q=texts")
         row = self.page.get_by_role("row", name=problem)
         self.assertRegex(row.inner_text(), r"queue \(share\)\s+no workers")
         self.page.set_viewport_size({"width": 390, "height": 844})
@@ -309,9 +309,9 @@ class WorkflowTests(BrowserTestCase):
         traceback = f'Traceback (most recent call last):\n  File "billing.py", line 4, in charge\n{error}'
         headers = [("dead.topic", "charges"), ("dead.error", error), ("dead.traceback", traceback)]
         self.client.publish("charges-dead", "k1", "{}", headers=headers, partition=0)
-        self.looked.go("#/topics/charges-dead?open=0%2F0")
+        self.tab.go("#/topics/charges-dead?open=0%2F0")
         self.assertEqual(self.page.locator(".failure pre").inner_text(), traceback)
-        self.looked.check_view("dead-letter")
+        self.tab.check_view("dead-letter")
         for width in (1366, 390):
             self.page.set_viewport_size({"width": width, "height": 800})
             self.assertGreater(self.page.locator("td.error").bounding_box()["width"], 0.4 * width)
@@ -323,11 +323,11 @@ class WorkflowTests(BrowserTestCase):
         for partition in (0, 1, 1):
             self.client.publish("orders", None, "order", partition=partition)
         self.client.reset_group("billing", "orders", "earliest")
-        self.looked.go("#/groups/billing")
+        self.tab.go("#/groups/billing")
         self.press("Set the offset of orders-1")
         self.press("Skip one record")
         self.see("billing would skip 1 record of orders")
-        self.looked.check_view("reset")
+        self.tab.check_view("reset")
         self.press("Reset")
         self.dialog.wait_for(state="detached")
         self.assertEqual([row["committed"] for row in broker().request("/api/groups/billing")["partitions"]], [0, 1])
@@ -335,16 +335,16 @@ class WorkflowTests(BrowserTestCase):
     def test_configs(self) -> None:
         """Broken: retention is hard to find among the configs, or lowering it deletes records without a warning."""
         self.client.publish("logs", None, "line")
-        self.looked.go("#/topics/logs/settings")
+        self.tab.go("#/topics/logs/settings")
         self.assertEqual(self.page.locator("td .name").first.inner_text(), "retention.ms")
-        self.looked.check_view("configs")
+        self.tab.check_view("configs")
         self.page.get_by_label("Filter configs").fill("retention.ms")
         self.page.get_by_role("button", name="cleanup.policy").wait_for(state="detached")
         self.press("retention.ms")
         self.dialog.get_by_label("Value").fill("1h")
         self.see("This deletes records older than 1 hour")
         self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "604800000", "3600000"])
-        self.looked.check_view("retention")
+        self.tab.check_view("retention")
 
     def test_transaction(self) -> None:
         """Broken: a transaction that has blocked consumers for minutes looks healthy, or a phone cannot abort it."""
@@ -357,9 +357,9 @@ class WorkflowTests(BrowserTestCase):
         self.page.evaluate(six_minutes_later)
         with self.assertRaises((ProducerFenced, TransactionAborted)), producer.transaction():
             producer.publish("bills", None, "bill")
-            self.looked.go("#/groups?view=transactions")
+            self.tab.go("#/groups?view=transactions")
             self.page.get_by_role("row", name="Blocking").locator(".sign.bad").wait_for()
-            self.looked.check_view("transactions")
+            self.tab.check_view("transactions")
             self.page.set_viewport_size({"width": 390, "height": 844})
             self.press("Abort bills-1")
             self.press("Abort")
@@ -372,7 +372,7 @@ class WorkflowTests(BrowserTestCase):
         self.see("Nodes")
         self.page.keyboard.press("Tab")
         self.assertEqual(self.page.evaluate("document.activeElement.textContent"), "Skip to content")
-        self.looked.go("#/topics?q=news")
+        self.tab.go("#/topics?q=news")
         self.page.get_by_role("link", name="news").press("Enter")
         self.see("hello")
         eventually("the focus", lambda: self.page.evaluate("document.activeElement.tagName") == "MAIN")
