@@ -153,6 +153,11 @@ def resent_job_headers(
     return RetryState(*job, attempts=0, deliveries=0, elapsed_ms=0, due_ms=max(0, time_ms), error="").headers(of_job)
 
 
+def retried_topic(topic: str, headers: Sequence[HeaderPair]) -> str | None:
+    """The topic of the job whose retry a record of `topic` is; None if it is no retry."""
+    return state.topic if topic.startswith(PREFIX) and (state := RetryState.of(headers)) else None
+
+
 def job_headers(headers: Sequence[HeaderPair]) -> tuple[HeaderPair, ...]:
     """The job's own headers among those of its retry."""
     own = (each for each in headers if each[0].startswith(ESCAPED) or not each[0].startswith(RESERVED))

@@ -14,7 +14,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.kafka.auth.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
 from nebula.client.workers import pool
-from nebula.errors import AuthenticationFailed, InvalidGroup
+from nebula.errors import AuthenticationFailed, InvalidGroup, NotAuthorised
+from nebula.records.letters import BROKER_PREFIX
+from nebula.records.retries import RetryState
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.client.test_contract import PATIENCE
@@ -241,6 +243,24 @@ class PermissionTests(WorkerCase):
             self.assertEqual(len(advice), not is_scheduled)
             admin.alter_topic_configs("retry.g", {"nebula.retries.topics": "in,hidden"})
         self.assertEqual(len(list(admin.consume("retry.g", until_end=True))), 14)
+
+    def test_resending_a_retry_that_the_broker_has_given_up(self):
+        """If this failed, its letter would be refused because workers have no ACL for the retry topic,
+        or a letter could make the retry of a topic run again that its writer may not read."""
+        admin = self.admin
+        for name in ("retry.g", "dlq.g"):
+            admin.create_topic(name, 1)
+        admin.add_acls([Acl("User:bob", "write", "topic", "dlq.g")])
+        own, other = (RetryState(topic, 0, 0, 0, 1, 1, 0, 0, "").headers(()) for topic in ("in", "hidden"))
+        admin.publish_many("retry.g", [(None, "job", own), (None, "job", other)])
+
+        def resend(offset):
+            origin = {"topic": "retry.g", "partition": "0", "offset": offset, "group": "g"}
+            admin.publish("dlq.g", None, "job", headers=[*own, *((BROKER_PREFIX + k, v) for k, v in origin.items())])
+            return admin.resend_dead_letters("dlq.g").topics
+
+        self.assertEqual(resend("0"), {"retry.g": 1})
+        self.assertRaises(NotAuthorised, resend, "1")
 
     def test_losing_the_retry_topic(self):
         """If this failed, a worker would stop when its retry topic is deleted, or gets the jobs of a hidden topic."""

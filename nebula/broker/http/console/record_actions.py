@@ -37,7 +37,7 @@ from nebula.records.letters import (
 from nebula.records.lines import BASE64
 from nebula.records.record import HeaderPair
 from nebula.records.resends import TOO_MANY_SELECTIONS, ResendProgress
-from nebula.records.retries import resent_job_headers, retry_topic
+from nebula.records.retries import resent_job_headers, retried_topic, retry_topic
 
 MAX_LETTERS, MAX_LETTER_BYTES = 1000, 16 << 20
 """Limits of one action, whose records are held in memory and published one by one."""
@@ -205,8 +205,14 @@ class RecordActions:
         if access is WriterAccess.WRITE and origin.has_copy:
             return OutgoingRecord(target.name, origin.key, letter.value, origin.headers, partition)
         self._check(reader, Operation.READ, Resource.TOPIC, target.name)
+        # Workers have no ACL for their retry topic. A stored retry counts as a record of its job's topic.
+        job_topic = retried_topic(target.name, origin.headers) if access is WriterAccess.NONE else None
+        if job_topic and access_to(job_topic) is not WriterAccess.NONE:
+            access = WriterAccess.READ
         if access is not WriterAccess.NONE and partition is not None and origin.offset is not None:
             rows = SearchedPiece(*await self._read(target.name, partition, origin.offset, origin.offset + 1)).records
+            if rows and job_topic and retried_topic(target.name, _as_stored(rows[0]).headers) != job_topic:
+                rows = []
             if rows and origin.has_copy and _as_stored(rows[0])[1:3] == (origin.key, letter.value):
                 return _as_stored(rows[0])
             if rows and not origin.has_copy and rows[0]["ts"] <= row["ts"] + MAX_CLOCK_SKEW_MS / 1000:

@@ -51,7 +51,7 @@ from nebula.records.letters import (
     untrusted_text,
 )
 from nebula.records.resends import TOO_MANY_SELECTIONS, ResendProgress
-from nebula.records.retries import resent_job_headers, retry_topic
+from nebula.records.retries import resent_job_headers, retried_topic, retry_topic
 from nebula.records.schedules import target_of
 
 MAX_RECORDS_IN_FLIGHT = 500
@@ -303,6 +303,11 @@ class Resend:
         if access is WriterAccess.WRITE and origin.has_copy:
             return ReturningLetter(letter, origin.topic, (origin.key, letter.value, origin.headers, origin.partition))
         found = None if access is WriterAccess.NONE else await self._original(letter, origin)
+        if access is WriterAccess.NONE and (job_topic := retried_topic(origin.topic, origin.headers)):
+            # Workers have no ACL for their retry topic. A stored retry counts as a record of its job's topic.
+            if await self._access_to(job_topic) is not WriterAccess.NONE:
+                stored = await self._original(letter, origin)
+                found = stored if stored and retried_topic(stored.topic, stored.headers) == job_topic else None
         if found is not None and (not origin.has_copy or (found.key, found.value) == (origin.key, letter.value)):
             return ReturningLetter(letter, origin.topic, (found.key, found.value, found.headers, found.partition))
         if access is not WriterAccess.NONE and not origin.has_copy:
