@@ -28,6 +28,7 @@ COMMANDS = {
     "resend": (AT + "resend", "Send dead letters back to their group."),
 }
 VALUE_COLUMNS, ERROR_COLUMNS = 30, 60
+HIDDEN = "errors and records are left out: they need read on the topic, and the node setting console_values"
 SLOW = "still working; after an interruption, the command can be repeated"
 
 group_argument = click.argument("group", shell_complete=names.groups)
@@ -95,6 +96,8 @@ def list_(
             _show_sums(group, page, state)
         if limit:
             _show_jobs(page)
+    if any(each.hidden for each in page.jobs):
+        click.echo(HIDDEN, err=True)
     if page.incomplete:
         click.echo(printable(page.incomplete), err=True)
     return int(bool(page.incomplete))
@@ -135,7 +138,7 @@ def describe(group: str, job_id: str, brokers: BrokerList, output: str) -> None:
         raise click.ClickException(f"{printable(group)} has no unfinished job {job_id}")
     row, record = _fields(found) | {"worker": found.worker, "error": found.error}, found.record
     if record is None:
-        click.echo("the error and the record need the permission to read the topic, and console_values", err=True)
+        click.echo(HIDDEN, err=True)
     else:
         headers = [f"{name}={printable(value or b'')}" for name, value in record.headers] or None
         row |= {"timestamp": record.timestamp, "key": record.key, "value": record.value}

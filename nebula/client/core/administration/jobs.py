@@ -50,6 +50,8 @@ class JobInfo(NamedTuple):
     """The job's record. Only `describe_job` gives it."""
     traceback: str | None
     """The traceback of a dead letter. Only `describe_job` gives it."""
+    hidden: bool
+    """Whether its error and its contents are left out."""
 
 
 @fields_in_help

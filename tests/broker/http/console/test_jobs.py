@@ -142,6 +142,7 @@ class QueueTests(JobCase):
         pages = [self.page(), *(self.page(job=f"orders-0@{offset}") for offset in (1, 4, 7))]
         rows = [row for page in pages for row in page["rows"]]
         self.assertEqual([(row["error"], row["preview"], row["record"]) for row in rows], [(None, None, None)] * 11)
+        self.assertTrue(all(row["hidden"] for row in rows))
         self.assertEqual(pages[0]["errors"], [])
         self.assertEqual(self.assertRaises(BadRequest, self.page, error="404").status, 403)
         allow_all_but(self.node, "describe group g")
@@ -159,7 +160,7 @@ class QueueTests(JobCase):
         for selection in [{"jobs": ["orders-0@4"]}, {"error": "timeout"}] * 2:
             self.act("job-resend", group="g", **selection)
         self.assertEqual(self.listed(), "retrying 0, dead 3, ready 6, ready 7, ready 2, ready 4, ready 5")
-        self.assertEqual(self.page()["counts"]["dead"], 1)
+        self.assertEqual(self.page()["counts"], {"running": 0, "retrying": 1, "dead": 1, "ready": 5})
         self.assertEqual(self.audited[:2], [("DiscardJobs", ["g", "by error"]), ("RetryJobs", ["g", "orders-0@2"])])
 
     def test_a_pause_keeps_retries_waiting(self):

@@ -27,7 +27,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count
 from nebula.levels import JOB_STEERING
 from nebula.model import NebulaError
-from nebula.records.job_selection import LISTED_STATES, JobSelection, ListedState, error_filter
+from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, JobSelection, ListedState, error_filter
 from nebula.records.retries import retry_topic
 from nebula.records.schedules import schedule_topic
 
@@ -94,7 +94,8 @@ class JobLister:
         if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
             problems.append(f"The topic {retry_topic(query.group)} is not marked as this group's, so it is not listed.")
         until = self._clock.seconds() + PAGE_S
-        for key in (each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)):
+        visible, ready = [each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)], 0
+        for key in visible:
             position: int | None = start if key == first else 0
             while position is not None and len(rows) < count and self._clock.seconds() < until:
                 reading = self._read(query, key, group["protocol"] == "share", position, count - len(rows), reader)
@@ -104,11 +105,16 @@ class JobLister:
                     found, position, reason = [], None, str(error).rstrip(".") or "its leader has not responded"
                     problems.append(f"The {key.state} jobs in {key.topic}-{key.partition} are missing: {reason}.")
                 rows += self._permitted(found, reader)
+                ready += len(found) if key.rank == READY else 0
             if position is not None:
                 cursor = f"{key.rank}~{key.topic}~{key.partition}~{position:x}"
                 break
+        totals = _totals(group, failures)
+        is_whole = query.jobs == ALL_JOBS and not (first.topic or cursor or problems) and visible == parts
+        if is_whole and "ready" in states:  # a difference of offsets includes transaction markers
+            totals["ready"] = ready
         return {
-            "counts": _totals(group, failures),
+            "counts": totals,
             "errors": [*failures["retry_errors"], *_letter_errors(failures)],
             "letter_topics": failures["topics"],
             "rows": rows,
@@ -160,7 +166,7 @@ class JobLister:
             if self._shows_values and self._may(reader, Operation.READ, topic):
                 yield row
             elif self._may(reader, Operation.DESCRIBE, topic):
-                yield {**row, "error": None, "preview": None, "record": None, "traceback": None}
+                yield {**row, "hidden": True, "error": None, "preview": None, "record": None, "traceback": None}
 
 
 def _job_query(group: str, parameters: Query) -> JobQuery:

@@ -103,6 +103,7 @@ class JobReader:
             "next_attempt_ms": due_ms if due_ms is not None and due_ms in DUE_MS else None,
             "worker": job.span.worker,
             "preview": None if value is None else value[:PREVIEW_BYTES].decode(errors="backslashreplace"),
+            "hidden": False,
             "record": None if query.form == "short" else await self._searcher.describe(tp, job.record, is_raw),
             "traceback": job.traceback,
         }

@@ -20,6 +20,7 @@ class JobRow(TypedDict):
     next_attempt_ms: Annotated[int | None, "the due time of its retry, in milliseconds since 1970"]
     worker: Annotated[str | None, "the member that holds a running job"]
     preview: Annotated[str | None, "the first 100 bytes of its value, as text"]
+    hidden: Annotated[bool, "whether its error and its contents are left out"]
     record: Annotated[RecordRow | None, "its record; only with the parameter `job`"]
     traceback: Annotated[str | None, "the traceback of a dead letter; only with the parameter `job`"]
 
@@ -30,7 +31,7 @@ class JobTotals(TypedDict):
     running: Annotated[int | None, "jobs that workers hold"]
     retrying: Annotated[int | None, "jobs that wait for another attempt"]
     dead: Annotated[int | None, "dead letters that are not resent"]
-    ready: Annotated[int | None, "jobs that wait for a worker. Like lag, it includes transaction markers"]
+    ready: Annotated[int | None, "jobs that wait for a worker. It includes markers, unless the page has all"]
 
 
 class JobsResponse(TypedDict):

@@ -106,7 +106,7 @@ export function Jobs({ group, writes }) {
           { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id })}><span class="nowrap">${row.id}</span></button>` },
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
-          { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.preview}</span>` },
+          { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : row.preview}</span>` },
           { key: "error", name: "Last error", show: (row) => html`<span class="text">${row.error}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>

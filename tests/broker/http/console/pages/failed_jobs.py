@@ -28,6 +28,7 @@ def response(query: dict[str, str]) -> dict[str, Any]:
             "error": SLOW if number == 2 else DOWN,
             "next_attempt_ms": int(1000 * (time.time() + 12 + 3 * number)),
             "preview": f'{{"to":"{name}@example.com"}}',
+            "hidden": False,
             **dict.fromkeys(("worker", "record", "traceback")),
         }
         for number, name in enumerate(("ada", "bob", "eve", "joan", "ken", "liz"))

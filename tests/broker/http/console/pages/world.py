@@ -171,6 +171,7 @@ class World:
             "version": "0.1.0",
             "kernel": "C",
             "fast_path": "on",
+            "fast_path_disabled": False,
             "kernel_reason": "compiled when Nebula was installed",
             "ready": True,
             "leads": leads,
