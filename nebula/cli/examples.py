@@ -31,6 +31,7 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
         "nebula topic consume orders -s 10m --grep failed -f '%D %k %s\\n'",
         "nebula topic consume orders --from 2026-11-25 --until 2026-11-26 -J",
     ),
+    "job": ("nebula job list mailers",),
     "job list": ("nebula job list mailers", "nebula job list mailers --state dead --error ConnectionError"),
     "job describe": ("nebula job describe mailers mails-0@17",),
     "job retry": ("nebula job retry mailers --error ConnectionError", "nebula job retry mailers --all --yes"),

@@ -102,7 +102,7 @@ def describe_queue_limits(group: str, /) -> list[str]:
     """The limits that hold back a share group's jobs in the partitions that the receiver leads."""
 
 
-@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_STEERING)
+@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_STEERING, timeout_s=6.0)
 def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
     """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
 

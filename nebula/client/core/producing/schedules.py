@@ -88,8 +88,8 @@ class TopicSchedules:
     topic: str
     """The topic that the records are for."""
     state: str
-    """"running", "failing", "paused" in a mirror and during a restore, "loading" after a leader change,
-    or "unavailable"."""
+    """"running", "failing", "paused" in a mirror, during a restore and for the retries of a paused queue,
+    "loading" after a leader change, or "unavailable"."""
     pending: int | None
     """The number of schedules that are neither delivered nor cancelled."""
     due: int | None
