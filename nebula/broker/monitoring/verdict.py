@@ -231,7 +231,7 @@ def _failure_impact(without_redundancy: Sequence[PartitionHealth]) -> str:
         return ""
     names = sorted(replicas)[:MAX_NAMED]
     if len(replicas) > MAX_NAMED:
-        names.append(f"{len(replicas) - MAX_NAMED:,} more topics")
+        names.append(format_count(len(replicas) - MAX_NAMED, "more topic"))
     topics = f"{', '.join(names[:-1])} or {names[-1]}" if len(names) > 1 else names[0]
     has, largest = "has" if len(replicas) == 1 else "have", max(replicas.values())
     if any(each.is_strict for each in without_redundancy):

@@ -230,6 +230,7 @@ class VerdictTests(SynchronousTestCase):
         for number, named in (
             (1, "a, which has a single replica"),
             (2, "a or b, which have a single replica"),
+            (4, "a, b, c or 1 more topic, which have a single replica"),
             (5, "a, b, c or 2 more topics, which have a single replica"),
         ):
             said = self.said(UP, health(), *rows[:number])
