@@ -221,7 +221,7 @@ def makeService(options: Options) -> IService:
             FirstStart(node).setServiceParent(node)
     except StartRefused as refused:
         print(f"nebula: {refused}", file=sys.stderr)
-        if isinstance(refused, AddressUnavailable) and Supervisor.is_there(os.environ):
+        if isinstance(refused, AddressUnavailable) and Supervisor.is_configured(os.environ):
             time.sleep(RETRY_PAUSE_S)
         raise SystemExit(refused.exit_status) from refused
     reactor.addSystemEventTrigger("after", "shutdown", _exit_with, node)  # type: ignore[attr-defined]
@@ -273,7 +273,7 @@ def add_standalone_services(node: NebulaNode, reactor: Any) -> None:
         notices = WorkerNotices(reactor, node.observer.alive)
         notices.setServiceParent(node)
         CaughtUpNotice(notices.notify, lambda: node.health.ready(), reactor).setServiceParent(node)
-    elif Supervisor.is_there(os.environ):
+    elif Supervisor.is_configured(os.environ):
         Supervisor(os.environ, reactor, node.observer.alive).setServiceParent(node)
 
 

@@ -47,8 +47,8 @@ class CatalogState:
     def read(self, topics: Collection[str] | None) -> Catalog:
         """Return the catalog with the state of the whole cluster, unless topics are named. It has no positions yet."""
         if topics is None:
-            self._look_at_configs()
-            self._look_at_access()
+            self._read_configs()
+            self._read_access()
             self._read_mirrors()
         return self.catalog
 
@@ -56,19 +56,19 @@ class CatalogState:
         """Replace the groups' positions in the catalog by the current ones, in these topics or in all."""
         self.catalog.groups.clear()
         self.catalog.share_groups.clear()
-        self._look_at_groups(None if topics is None else set(topics))
+        self._read_groups(None if topics is None else set(topics))
         if topics is not None:
-            self._look_at_group_configs([*self.catalog.groups, *self.catalog.share_groups])
+            self._read_group_configs([*self.catalog.groups, *self.catalog.share_groups])
 
-    def _look_at_groups(self, topics: Collection[str] | None) -> None:
+    def _read_groups(self, topics: Collection[str] | None) -> None:
         """Groups that cannot be read keep the positions of the previous backup."""
-        dead = False
+        is_list_incomplete = False
         try:
             groups = self._cluster.all_groups()
         except ClientError as failed:
             if not is_transient(failed):
                 raise
-            dead = True
+            is_list_incomplete = True
             groups = self._client.groups()
             self.catalog.incomplete.append(["", f"some groups ({failed.text or failed.what})"])
         if self._cluster.may_hide_groups():
@@ -76,17 +76,17 @@ class CatalogState:
                 "this user may not describe the cluster, so any groups that it cannot see are not backed up. See"
                 " `nebula acl list`"
             )
-        read = side_by_side(lambda group: self._look_at_group(group, topics), groups)
+        read = side_by_side(lambda group: self._read_group(group, topics), groups)
         stale = {group.name for group, done in zip(groups, read, strict=True) if not done}
         for name, commits in self._previous.groups.items():
-            if dead or name in stale:
+            if is_list_incomplete or name in stale:
                 self.catalog.groups.setdefault(name, commits)
         for name, rows in self._previous.share_groups.items():
-            if dead or name in stale:
+            if is_list_incomplete or name in stale:
                 known = {tuple(row[:2]) for row in self.catalog.share_groups.setdefault(name, [])}
                 self.catalog.share_groups[name] += [row for row in rows if tuple(row[:2]) not in known]
 
-    def _look_at_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
+    def _read_group(self, group: GroupRow, topics: Collection[str] | None) -> bool:
         """Note a group's positions. False: its coordinator does not answer."""
 
         def chosen(found: Mapping[TopicPartition, T]) -> list[tuple[TopicPartition, T]]:
@@ -98,7 +98,7 @@ class CatalogState:
                     self.catalog.groups[group.name] = [CatalogOffset(tp.topic, tp.partition, *at) for tp, at in commits]
             elif positions := chosen(self._cluster.share_positions(group.name)):
                 self.catalog.share_groups[group.name] = [[*tp, at.start, *(at.spans or ())] for tp, at in positions]
-                if any(at.spans is None for _store, at in positions):
+                if any(at.spans is None for _tp, at in positions):
                     self.notes.append(
                         f"share group {group.name}: this cluster reports only the first unsettled job of each"
                         " partition. After a restore all later jobs are delivered at once, also those that are"
@@ -111,7 +111,7 @@ class CatalogState:
             return False
         return True
 
-    def _look_at_group_configs(self, groups: Collection[str] | None) -> None:
+    def _read_group_configs(self, groups: Collection[str] | None) -> None:
         """The configs of these groups; None: of all that have some."""
         try:
             self.catalog.group_configs.update(self._reader.group_configs(groups))
@@ -120,7 +120,7 @@ class CatalogState:
         except InvalidRequest:
             pass  # groups have no configs in this release
 
-    def _look_at_configs(self) -> None:
+    def _read_configs(self) -> None:
         def read(node: Node) -> None:
             try:
                 configs = configs_set_at(self._client.node_configs(node.id, timeout=LAST_TRY_S), NODE_SOURCE)
@@ -136,9 +136,9 @@ class CatalogState:
 
         self.catalog.defaults.update(self._cluster.defaults())
         side_by_side(read, self._client.nodes())
-        self._look_at_group_configs(None)
+        self._read_group_configs(None)
 
-    def _look_at_access(self) -> None:
+    def _read_access(self) -> None:
         try:
             for entity, values in self._reader.quotas().items():
                 self.catalog.quotas.append({"entity": dict(entity), "values": values})
@@ -174,7 +174,9 @@ class CatalogState:
             return
         for mirror in report.get("mirrors", ()):
             if mirror["state"] == "active":
-                keys = ["name", "topics", "groups", "access", *["users"] * mirror.get("users", False)]
+                keys = ["name", "topics", "groups", "access"]
+                if mirror.get("users"):
+                    keys.append("users")
                 self.catalog.mirrors.append({key: mirror[key] for key in keys})
 
     def mirror_losses(self) -> dict[str, list[str]]:

@@ -241,7 +241,7 @@ def verify_backup(
     store: Place,
     on_progress: Callable[[int], object],
     found: Inventory | None = None,
-    on_given_up: Callable[[str], object] = str,
+    on_given_up: Callable[[str], object] = lambda _offsets: None,
 ) -> int:
     """Verify a backup and return its number of batches. `on_progress` is called with the number of files just read.
 

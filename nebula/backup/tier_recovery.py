@@ -56,7 +56,7 @@ def restore_plan(
     tier_only: bool = False,
     cluster: str = "",
     asked: Collection[str] = (),
-    target: Callable[[], str] = str,
+    target: Callable[[], str] = lambda: "",
 ) -> RestorePlan:
     """The data that a restore from this location can recover.
 

@@ -74,22 +74,23 @@ class Admission(NamedTuple):
     def of(cls, configs: Mapping[str, str]) -> Admission:
         compression = effective_config(configs, "compression.type")
         return cls(
-            configs,
-            allows_shortcut(configs),
-            int(effective_config(configs, "max.message.bytes")),
-            int(effective_config(configs, "message.timestamp.before.max.ms")),
-            int(effective_config(configs, "message.timestamp.after.max.ms")),
-            "compact" in effective_config(configs, "cleanup.policy"),
-            effective_config(configs, "message.timestamp.type") == "LogAppendTime",
-            CODECS.get(compression),
-            _level(configs, compression),
-            effective_config(configs, "nebula.restoring") == "true" and not effective_config(configs, "nebula.mirror"),
-            tuple(
+            configs=configs,
+            plain=allows_shortcut(configs),
+            max_bytes=int(effective_config(configs, "max.message.bytes")),
+            before_ms=int(effective_config(configs, "message.timestamp.before.max.ms")),
+            after_ms=int(effective_config(configs, "message.timestamp.after.max.ms")),
+            compacted="compact" in effective_config(configs, "cleanup.policy"),
+            append_time=effective_config(configs, "message.timestamp.type") == "LogAppendTime",
+            codec=CODECS.get(compression),
+            level=_level(configs, compression),
+            restoring=effective_config(configs, "nebula.restoring") == "true"
+            and not effective_config(configs, "nebula.mirror"),
+            schema_parts=tuple(
                 part
                 for part in ("key", "value")
                 if effective_config(configs, f"confluent.{part}.schema.validation") == "true"
             ),
-            _refusal(configs),
+            refusal=_refusal(configs),
         )
 
     def check(self, label: str, batch: memoryview) -> Header:
@@ -107,8 +108,8 @@ class Admission(NamedTuple):
         :raises RecordsRefused: names each record that the topic does not take.
         :raises RefusedBatch: the batch has become too large. :raises InvalidBatch: the records cannot be read.
         """
-        if self.check_schedules and (problems := list(islice(self.check_schedules(batch, header), NAMED))):
-            _refuse(label, problems, len(problems), False)
+        if self.check_schedules and (problems := list(islice(self.check_schedules(batch, header), MAX_RECORD_ERRORS))):
+            _refuse(label, problems, len(problems), bad_timestamp=False)
         header = validated(self, label, batch, header, now_ms)
         if self.codec is None or self.codec == header.codec:
             return batch, header
@@ -178,12 +179,14 @@ def _too_large(codec: int, size: str, max_bytes: int) -> RefusedBatch:
 # one is reported, and the header gets the largest timestamp. Some clients leave that field at -1, but retention,
 # compaction and ListOffsets depend on it.
 
-NAMED = 10_000
+MAX_RECORD_ERRORS = 10_000
 """The maximum number of rejected records reported individually: 2 MB of response. A small batch can hold millions."""
-OWN = LOG_APPEND_TIME | HORIZON
+BROKER_ATTRIBUTES = LOG_APPEND_TIME | HORIZON
 """Attributes that are the broker's to set."""
 NO_TIME = -1
 _ATTRIBUTES, _TIME, _CRC = struct.Struct(">h"), struct.Struct(">q"), struct.Struct(">I")
+_ATTRIBUTES_FROM, _MAX_TIMESTAMP_FROM = 21, 35
+"""The positions of these fields in a batch's header."""
 
 
 class RecordsRefused(RefusedBatch):
@@ -207,7 +210,7 @@ def inspects_records(rules: Admission, header: Header, now_ms: int) -> bool:
     if rules.compacted or rules.append_time:
         return rules.compacted
     plausible = now_ms - rules.before_ms <= header.base_timestamp <= header.max_timestamp <= now_ms + rules.after_ms
-    return not plausible or header.max_timestamp < 0 or bool(header.attributes & OWN)
+    return not plausible or header.max_timestamp < 0 or bool(header.attributes & BROKER_ATTRIBUTES)
 
 
 def validated(rules: Admission, label: str, batch: memoryview, header: Header, now_ms: int) -> Header:
@@ -218,15 +221,20 @@ def validated(rules: Admission, label: str, batch: memoryview, header: Header, n
     if rules.append_time:
         if header.attributes & LOG_APPEND_TIME:
             problem = "the batch has the timestamp type LogAppendTime, which only the broker may set"
-            _refuse(label, [(number, problem) for number in range(min(header.count, NAMED))], header.count, True)
+            _refuse(
+                label,
+                [(number, problem) for number in range(min(header.count, MAX_RECORD_ERRORS))],
+                header.count,
+                bad_timestamp=True,
+            )
         if rules.compacted:
             _check(label, batch, header, now_ms, None)
-        return _update_header(batch, header, header.attributes & ~OWN | LOG_APPEND_TIME, now_ms)
+        return _update_header(batch, header, header.attributes & ~BROKER_ATTRIBUTES | LOG_APPEND_TIME, now_ms)
     if not inspects_records(rules, header, now_ms):
         return header
     bounds = now_ms - rules.before_ms, now_ms + rules.after_ms
     largest = _check(label, batch, header, now_ms, bounds, keys=rules.compacted)
-    return _update_header(batch, header, header.attributes & ~OWN, largest)
+    return _update_header(batch, header, header.attributes & ~BROKER_ATTRIBUTES, largest)
 
 
 def _check(
@@ -234,27 +242,28 @@ def _check(
 ) -> int:
     """The largest time of the records. :raises RecordsRefused: some have no key, or a time outside `bounds`."""
     problems: list[tuple[int, str]] = []
-    count, late, largest = 0, False, NO_TIME
+    count, bad_timestamp, largest = 0, False, NO_TIME
     for number, (time, keyed) in enumerate(keys_and_times(batch, header)):
         largest = max(largest, time)
         if keys and not keyed:
             problem = f"Compacted topic cannot accept message without key in topic partition {label}"
         elif bounds is not None and time != NO_TIME and not bounds[0] <= time <= bounds[1]:
-            early = time < bounds[0]
-            limit = f"{'before' if early else 'after'} {_moment(bounds[not early])}"
-            problem, late = f"timestamp {time} ({_moment(time)}) is {limit}, which is out of range for {label}", True
-            problem += f": the node's clock reads {_moment(now_ms)}"
+            earliest, latest = bounds
+            limit = f"before {_format_time(earliest)}" if time < earliest else f"after {_format_time(latest)}"
+            bad_timestamp = True
+            problem = f"timestamp {time} ({_format_time(time)}) is {limit}, which is out of range for {label}"
+            problem += f": the node's clock reads {_format_time(now_ms)}"
         else:
             continue
         count += 1
-        if count <= NAMED:
+        if count <= MAX_RECORD_ERRORS:
             problems.append((number, problem))
     if count:
-        _refuse(label, problems, count, late)
+        _refuse(label, problems, count, bad_timestamp)
     return largest
 
 
-def _moment(time_ms: int) -> str:
+def _format_time(time_ms: int) -> str:
     """Format a timestamp for a message, even if it is beyond the calendar, as when nanoseconds were given."""
     try:
         return f"{datetime.fromtimestamp(time_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
@@ -262,12 +271,12 @@ def _moment(time_ms: int) -> str:
         return "not a valid date; timestamps must be in milliseconds"
 
 
-def _refuse(label: str, problems: list[tuple[int, str]], count: int, late: bool) -> None:
+def _refuse(label: str, problems: list[tuple[int, str]], count: int, bad_timestamp: bool) -> None:
     number, problem = problems[0]
     text = f"{count} of the batch's records are invalid for {label}; record {number}: {problem}"
     raise (
         TimestampRefused("invalid_timestamp", text, problems)
-        if late
+        if bad_timestamp
         else RecordsRefused("invalid_record", text, problems)
     )
 
@@ -275,8 +284,8 @@ def _refuse(label: str, problems: list[tuple[int, str]], count: int, late: bool)
 def _update_header(batch: memoryview, header: Header, attributes: int, max_timestamp: int) -> Header:
     if (header.attributes, header.max_timestamp) == (attributes, max_timestamp):
         return header
-    _ATTRIBUTES.pack_into(batch, 21, attributes)
-    _TIME.pack_into(batch, 35, max_timestamp)
-    crc = crc32c(batch[21:])
-    _CRC.pack_into(batch, 17, crc)
+    _ATTRIBUTES.pack_into(batch, _ATTRIBUTES_FROM, attributes)
+    _TIME.pack_into(batch, _MAX_TIMESTAMP_FROM, max_timestamp)
+    crc = crc32c(batch[CRC_FROM:])
+    _CRC.pack_into(batch, CRC_FROM - _CRC.size, crc)
     return header._replace(attributes=attributes, max_timestamp=max_timestamp, crc=crc)

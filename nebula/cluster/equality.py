@@ -83,8 +83,11 @@ def missing_schemas(named: Iterable[int | str], registry: SchemaStore) -> list[s
 
 def have_same_batches(source: Iterable[Buffer], copy: Iterable[Buffer]) -> bool:
     """Whether two logs have the same offsets and checksums. Then they are equal, and no record needs decoding."""
-    marks = (((header.base_offset, header.crc) for header in map(read_header, log)) for log in (source, copy))
-    return all(one == other for one, other in zip_longest(*marks))
+    return all(one == other for one, other in zip_longest(_checksums(source), _checksums(copy)))
+
+
+def _checksums(batches: Iterable[Buffer]) -> Iterator[tuple[Offset, int]]:
+    return ((header.base_offset, header.crc) for header in map(read_header, batches))
 
 
 def readable_records(batch: Buffer) -> list[Record]:
@@ -158,7 +161,7 @@ class RecordEquality:
         for side, other in OTHER_SIDE.items():
             for key, (offset, has_value) in self._last[side].items():
                 if has_value:
-                    later = self._last[other].get(key, (offset,))[0]
+                    later, _has_value = self._last[other].get(key, (offset, False))
                     yield RecordDifference(later, other) if later > offset else RecordDifference(offset, side)
 
 
@@ -174,17 +177,18 @@ def compare_records(
     for offset, rows in groupby(merge(*map(labeled, OTHER_SIDE)), lambda row: row[0]):
         records = {side: record for _offset, side, record in rows}
         if len(records) == 2:
-            found.append(equality.add_pair(records["source"], records["copy"]))
+            difference = equality.add_pair(records["source"], records["copy"])
         elif offset < copy_end:
-            found.append(equality.add_single(*records.popitem()))
+            difference = equality.add_single(*records.popitem())
         else:
             equality.add_replacement(records["source"])
-        if found and found[-1] is None:
-            found.pop()
+            continue
+        if difference is not None:
+            found.append(difference)
     for side in equality.sides_to_reread():
         for record in read(side):
             equality.add_reread(side, record)
-    return equality.equal_count, sorted({*filter(None, found), *equality.key_differences()}, key=lambda each: each[0])
+    return equality.equal_count, sorted({*found, *equality.key_differences()}, key=lambda each: each.offset)
 
 
 def _digest(record: Record) -> bytes:

@@ -268,9 +268,7 @@ class MirrorRegistry:
 
     def to_json(self) -> dict[str, Any]:
         return {
-            "definitions": [
-                astuple(each)[: None if each.users else -1] for _name, each in sorted(self.definitions.items())
-            ],
+            "definitions": [_definition_row(each) for _name, each in sorted(self.definitions.items())],
             "promoted": sorted(self.promoted),
             "acls": {name: sorted(rules) for name, rules in self.acls.items()},
             "losses": [[group, astuple(losses)] for group, losses in sorted(self.losses.items())],
@@ -290,6 +288,12 @@ class MirrorRegistry:
         registry.logs = {group: from_json(MirroredLog, row) for group, row in fields.get("logs", ())}
         registry.reports = {name: tuple(lines) for name, lines in fields.get("reports", {}).items()}
         return registry
+
+
+def _definition_row(mirror: SetMirror) -> tuple[object, ...]:
+    """The stored fields of a mirror. `users` is omitted if it is false, because releases before level 7 lack it."""
+    fields = astuple(mirror)
+    return fields if mirror.users else fields[:-1]
 
 
 def _still_mirrored(by_group: Mapping[GroupID, T], topics: TopicManager) -> dict[GroupID, T]:

@@ -51,7 +51,7 @@ class Machine(Service):
         self._arguments = arguments
         self._log_format = log_format
         self._reactor = reactor
-        self._systemd = Supervisor(os.environ, reactor, lambda: "") if Supervisor.is_there(os.environ) else None
+        self._systemd = Supervisor(os.environ, reactor, lambda: "") if Supervisor.is_configured(os.environ) else None
         self._stopping = False
         self._ever_ready = set[str]()
         self._restarts: dict[str, int] = {}

@@ -18,7 +18,7 @@ BLOCK = 64 << 10
 LARGE = 16 << 10
 """A frame of more bytes than this gets a buffer of its own."""
 
-FIRST = 64 << 10
+INITIAL_BUFFER_BYTES = 64 << 10
 """The initial buffer size for a connection's first large frame."""
 MAX_INITIAL_BUFFER_BYTES = 4 << 20
 """The maximum initial buffer size. Nearly all frames are smaller: clients send up to 1 MiB."""
@@ -34,7 +34,7 @@ class UnexpectedHTTP(DecodeError):
     """An HTTP client has connected to the wrong port."""
 
 
-def no_frame(size: int, max_bytes: int) -> DecodeError:
+def invalid_length_error(size: int, max_bytes: int) -> DecodeError:
     """The error for an invalid length prefix. It names the sender's protocol if that is recognizable."""
     began = LENGTH.pack(size)
     if began in HTTP:
@@ -58,28 +58,32 @@ class FrameReader:
         """The maximum frame size, to be raised once the sender has authenticated."""
         self.max_buffer_bytes = MAX_INITIAL_BUFFER_BYTES
         """The maximum initial buffer size, which may be raised for a trusted sender."""
-        self._first = FIRST
+        self._initial_size = INITIAL_BUFFER_BYTES
         """The initial buffer size: that of the largest complete frame so far."""
         self._admit = admit
-        self._put_off = 0
+        self._unadmitted_size = 0
         """Size of the frame that was not admitted yet; `_rest` has its beginning."""
         self._block = block if block is not None else bytearray(BLOCK)
         self._view = memoryview(self._block)
         self._rest = b""
         """The beginning of a frame that is not whole yet."""
-        self._own: memoryview | None = None
-        self._size = self._got = 0
-        """The size of the frame in `_own`, and the bytes received of it."""
+        self._large_frame: memoryview | None = None
+        self._size = self._received = 0
+        """The size of the frame in `_large_frame`, and the bytes received of it."""
 
     @property
     def begun(self) -> bool:
         """Whether a frame is partially received."""
-        return bool(self._rest or self._put_off) or self._own is not None
+        return bool(self._rest or self._unadmitted_size) or self._large_frame is not None
 
     def hand_over(self) -> bytes:
         """Hand over to another reader: return the partial frame with its length prefix, and forget it."""
-        size, begun = (self._put_off, self._rest) if self._own is None else (self._size, self._own[: self._got])
-        self._own, self._put_off, self._rest = None, 0, b""
+        size, begun = (
+            (self._unadmitted_size, self._rest)
+            if self._large_frame is None
+            else (self._size, self._large_frame[: self._received])
+        )
+        self._large_frame, self._unadmitted_size, self._rest = None, 0, b""
         return (LENGTH.pack(size) if size else b"") + begun
 
     def take_up(self, begun: bytes) -> None:
@@ -88,32 +92,32 @@ class FrameReader:
         if size <= LARGE:
             self._rest = begun
             return
-        self._put_off, self._rest = size, begun[4:]
+        self._unadmitted_size, self._rest = size, begun[4:]
         if self._admit is None or self._admit(size):
             self.begin()
 
     @property
     def missing(self) -> int:
         """How many bytes of a large frame have not arrived yet; 0 if there is none."""
-        return self._size - self._got if self._own is not None else self._put_off
+        return self._size - self._received if self._large_frame is not None else self._unadmitted_size
 
     def begin(self) -> None:
         """Allocate the buffer of a frame that was not admitted before."""
-        if self._put_off:
-            self._allocate(self._put_off, self._rest)
-            self._put_off, self._rest = 0, b""
+        if self._unadmitted_size:
+            self._allocate(self._unadmitted_size, self._rest)
+            self._unadmitted_size, self._rest = 0, b""
 
     def _allocate(self, size: int, begun: Buffer) -> None:
         """Allocate the buffer for a large frame of `size` bytes, and copy the received part `begun` into it."""
-        self._own = memoryview(bytearray(min(size, max(self._first, len(begun) + 1))))
-        self._size, self._got = size, len(begun)
-        self._own[: self._got] = begun
+        self._large_frame = memoryview(bytearray(min(size, max(self._initial_size, len(begun) + 1))))
+        self._size, self._received = size, len(begun)
+        self._large_frame[: self._received] = begun
 
     def buffer(self) -> memoryview:
         """The buffer for the next bytes; never empty.
         Fill it and call `filled` before another reader uses the shared block."""
-        if self._own is not None:
-            return self._own[self._got :]
+        if self._large_frame is not None:
+            return self._large_frame[self._received :]
         have = len(self._rest)
         if have:
             self._view[:have] = self._rest
@@ -124,18 +128,18 @@ class FrameReader:
 
         :raises DecodeError: a frame's length is negative, zero or above the bound.
         """
-        if self._own is None:
+        if self._large_frame is None:
             return self._cut(len(self._rest) + count)
-        self._got += count
-        if self._got < len(self._own):
+        self._received += count
+        if self._received < len(self._large_frame):
             return []
-        if self._got < self._size:
-            grown = memoryview(bytearray(min(self._size, GROWTH * self._got)))
-            grown[: self._got] = self._own
-            self._own = grown
+        if self._received < self._size:
+            grown = memoryview(bytearray(min(self._size, GROWTH * self._received)))
+            grown[: self._received] = self._large_frame
+            self._large_frame = grown
             return []
-        frame, self._own = self._own, None
-        self._first = min(max(self._first, self._size), self.max_buffer_bytes)
+        frame, self._large_frame = self._large_frame, None
+        self._initial_size = min(max(self._initial_size, self._size), self.max_buffer_bytes)
         return [frame]
 
     def feed(self, data: Buffer) -> list[memoryview]:
@@ -160,13 +164,13 @@ class FrameReader:
         while have - at >= 4:
             size = LENGTH.unpack_from(self._block, at)[0]
             if not 0 < size <= self.max:
-                raise no_frame(size, self.max)
+                raise invalid_length_error(size, self.max)
             if have - at - 4 >= size:
                 frames.append(memoryview(bytearray(self._view[at + 4 : at + 4 + size])))
                 at += 4 + size
                 continue
             if size > LARGE and self._admit is not None and not self._admit(size):
-                self._put_off = size
+                self._unadmitted_size = size
                 at += 4
             elif size > LARGE:
                 self._allocate(size, self._view[at + 4 : have])

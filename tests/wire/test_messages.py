@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.model import DecodeError
-from nebula.wire.frames import BLOCK, FIRST, GROWTH, MAX_INITIAL_BUFFER_BYTES, FrameReader
+from nebula.wire.frames import BLOCK, GROWTH, INITIAL_BUFFER_BYTES, MAX_INITIAL_BUFFER_BYTES, FrameReader
 from tests.support.apis import Api
 from tests.support.tiers import in_tier
 from tests.wire.bodies import random_body, served
@@ -109,11 +109,11 @@ class FrameTests(SynchronousTestCase):
         """If this failed, four bytes of anybody would cost a hundred megabytes."""
         reader, size = FrameReader(100 << 20), 40 << 20
         self.assertEqual(reader.feed(struct.pack(">i", size)), [])
-        self.assertLessEqual(len(reader.buffer()), FIRST)
+        self.assertLessEqual(len(reader.buffer()), INITIAL_BUFFER_BYTES)
         piece, came, whole = bytes(range(256)) * 4096, 0, list[memoryview]()
         while came < size:
             self.assertEqual(reader.missing, size - came)
-            self.assertLessEqual(came + len(reader.buffer()), max(FIRST, GROWTH * came))
+            self.assertLessEqual(came + len(reader.buffer()), max(INITIAL_BUFFER_BYTES, GROWTH * came))
             whole = reader.feed(piece)
             came += len(piece)
         self.assertEqual([bytes(frame) for frame in whole] == [piece * 40], True)
@@ -128,12 +128,12 @@ class FrameTests(SynchronousTestCase):
 
     def test_frames_up_to_the_limit_survive_splits_and_handovers(self) -> None:
         """If this failed, a request that arrives in pieces would be changed, or the size limit would be wrong."""
-        bodies = [b"a", random.Random(1).randbytes(2 * FIRST), b"bc"]
+        bodies = [b"a", random.Random(1).randbytes(2 * INITIAL_BUFFER_BYTES), b"bc"]
         data = b"".join(len(each).to_bytes(4) + each for each in bodies)
-        for cut in (*range(11), FIRST + 9, *range(-8, 0)):
-            first, second = FrameReader(2 * FIRST), FrameReader(2 * FIRST)
+        for cut in (*range(11), INITIAL_BUFFER_BYTES + 9, *range(-8, 0)):
+            first, second = FrameReader(2 * INITIAL_BUFFER_BYTES), FrameReader(2 * INITIAL_BUFFER_BYTES)
             frames = first.feed(data[:cut])
             second.take_up(first.hand_over())
             self.assertEqual([*map(bytes, frames + second.feed(data[cut:]))], bodies, cut)
             self.assertFalse(first.begun or second.begun)
-        self.assertRaises(DecodeError, FrameReader(2 * FIRST - 1).feed, data)
+        self.assertRaises(DecodeError, FrameReader(2 * INITIAL_BUFFER_BYTES - 1).feed, data)

@@ -19,7 +19,7 @@ from nebula.broker.kafka.calls import globalize_schema_settings, read_schema_top
 from nebula.broker.process.clock import DatedClock, pause, with_timeout
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.cluster.admission import NAMED, RecordsRefused
+from nebula.cluster.admission import MAX_RECORD_ERRORS, RecordsRefused
 from nebula.cluster.topics import Topic
 from nebula.levels import CONTEXT_SETTINGS, HTTP_DATA, Level
 from nebula.model import InvalidBatch, NebulaError, NodeName, NotLeading, Offset, TopicPartition
@@ -229,7 +229,7 @@ class SchemaTopic:
                 if problem:
                     problems.append((number, f"its {part} {problem}"))
                     break
-            if len(problems) >= NAMED:
+            if len(problems) >= MAX_RECORD_ERRORS:
                 break
         if problems:
             text = f"{topic} accepts only records that use its schemas; record {problems[0][0]}: {problems[0][1]}"

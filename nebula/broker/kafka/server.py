@@ -668,7 +668,7 @@ class NodeServer(Factory):
         memory: MemoryLimits | None = None,
         response_memory: ResponseMemory | None = None,
         budget: CommitBudget | None = None,
-        step_down_after_pause: Callable[[], object] = bool,
+        step_down_after_pause: Callable[[], object] = lambda: None,
         everyday: ProduceShortcut | None = None,
         lanes: FastPath | None = None,
         log_in: Callable[[ClientProtocol], ConnectionAuthentication | None] | None = None,

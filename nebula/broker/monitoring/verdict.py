@@ -124,16 +124,8 @@ def verdict(
     problem = next((each for each in problems if not is_minor(each) and not each.get("fence")), None)
     if problem is not None and (problem["status"] == "bad" or not missing):
         return _verdict(problem["status"], problem["text"], problem["todo"], problems.index(problem))
-    if missing and not at_min_isr and all(node.drained and node.empty for node in missing):
-        text = (
-            f"{join_names([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
-        )
-        return _verdict("warn", text, missing_advice)
     if missing:
-        what = "writes" if any(each.expected.topic for each in at_min_isr) else "the controller"
-        impact = f"would stop {what}" if at_min_isr else _failure_impact(without_redundancy) or "would be tolerated"
-        text = f"One more failure {impact}: {missing_text}."
-        return _verdict("warn", text, f"{missing_advice} Do not stop another node." if at_min_isr else missing_advice)
+        return _missing_nodes(missing, at_min_isr, without_redundancy, missing_text, missing_advice)
     if at_min_isr:
         text = (
             f"Replicas of {format_partitions(at_min_isr)} are catching up: "
@@ -143,6 +135,25 @@ def verdict(
     if fence := next((each for each in problems if each.get("fence")), None):  # last, so that it hides no other cause
         return {**_verdict("warn", fence["text"], fence["todo"], problems.index(fence)), "only_fences": True}
     return _healthy(nodes, without_redundancy, problems)
+
+
+def _missing_nodes(
+    missing: Sequence[NodeAssessment],
+    at_min_isr: Sequence[PartitionHealth],
+    without_redundancy: Sequence[PartitionHealth],
+    missing_text: str,
+    missing_advice: str,
+) -> Verdict:
+    """The verdict while nodes are missing, and all partitions still accept writes."""
+    if not at_min_isr and all(node.drained and node.empty for node in missing):
+        text = (
+            f"{join_names([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
+        )
+        return _verdict("warn", text, missing_advice)
+    what = "writes" if any(each.expected.topic for each in at_min_isr) else "the controller"
+    impact = f"would stop {what}" if at_min_isr else _failure_impact(without_redundancy) or "would be tolerated"
+    text = f"One more failure {impact}: {missing_text}."
+    return _verdict("warn", text, f"{missing_advice} Do not stop another node." if at_min_isr else missing_advice)
 
 
 def _healthy(

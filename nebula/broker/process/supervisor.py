@@ -29,39 +29,40 @@ class Supervisor(NodeService):
     name = "supervisor"
     log = Logger()
 
-    def __init__(self, environ: Mapping[str, str], clock: Clock, alive: Callable[[], str]) -> None:
+    def __init__(self, environ: Mapping[str, str], clock: Clock, liveness_problem: Callable[[], str]) -> None:
+        """:param liveness_problem: returns why the node is not live, or an empty string."""
         path = environ["NOTIFY_SOCKET"]
         self._address = "\0" + path[1:] if path.startswith("@") else path
         self._clock = clock
-        self._alive = alive
+        self._liveness_problem = liveness_problem
         self._period_s = int(environ.get("WATCHDOG_USEC") or 0) / 2e6
         """Half of the watchdog timeout, as sd_watchdog_enabled(3) advises; 0 if there is no watchdog."""
         self._timer: Timer | None = None
         self._unsent: list[str] = []
         """The states waiting to be sent, in order."""
-        self._again: Timer | None = None
+        self._retry_timer: Timer | None = None
 
     @staticmethod
-    def is_there(environ: Mapping[str, str]) -> bool:
+    def is_configured(environ: Mapping[str, str]) -> bool:
         """Whether this process was started by a supervisor that listens for notifications."""
-        return environ.get("NOTIFY_SOCKET", "")[:1] in ("/", "@") and environ.get("NOTIFY_SOCKET", "") != ""
+        return environ.get("NOTIFY_SOCKET", "")[:1] in ("/", "@")
 
     def notify(self, state: str) -> None:
         """Send one state, a moment later if the supervisor is busy. A failure is logged, and does not stop the node."""
         if state not in self._unsent:
             self._unsent.append(state)
-        if self._again is None:
+        if self._retry_timer is None:
             self._send()
 
     def _send(self) -> None:
-        self._again = None
+        self._retry_timer = None
         while self._unsent:
             state = self._unsent[0]
             try:
                 with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
                     sender.sendto(state.encode(), self._address)
             except BlockingIOError:
-                self._again = self._clock.callLater(PAUSE_S, self._send)
+                self._retry_timer = self._clock.callLater(PAUSE_S, self._send)
                 return
             except OSError as error:
                 self.log.warn("cannot notify the supervisor of {state}: {error}", state=state, error=error)
@@ -70,7 +71,7 @@ class Supervisor(NodeService):
     def privilegedStartService(self) -> None:
         """Begin the watch now: a start may hang, too."""
         self.notify("STATUS=starting: waiting for the cluster")
-        self._watch()
+        self._ping_watchdog()
 
     def ready(self) -> None:
         self.notify("READY=1\nSTATUS=serving")
@@ -81,12 +82,12 @@ class Supervisor(NodeService):
 
     def stopService(self) -> None:
         super().stopService()
-        for timer in (self._timer, self._again):
+        for timer in (self._timer, self._retry_timer):
             if timer is not None and timer.active():
                 timer.cancel()
 
-    def _watch(self) -> None:
+    def _ping_watchdog(self) -> None:
         if self._period_s:
-            self._timer = self._clock.callLater(self._period_s, self._watch)
-            if not self._alive():
+            self._timer = self._clock.callLater(self._period_s, self._ping_watchdog)
+            if not self._liveness_problem():
                 self.notify("WATCHDOG=1")

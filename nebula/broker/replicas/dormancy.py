@@ -71,22 +71,22 @@ class Dormancy:
         self._clock = clock
         self._presence = presence
         self._heartbeat = settings.heartbeat
-        self._beat_at = self._look_at = 0.0
+        self._next_heartbeat_at = self._next_idle_check_at = 0.0
         self.election_queue = ElectionQueue(replicas, presence, clock, settings.election_timeout)
         self.steady = SteadyGroups(replicas, presence, others, clock, settings, self.election_queue.leaderless)
         presence.watch(self._presence_changed)
         self._greetings: dict[NodeName, deque[GroupID]] = {}
         """Nodes that came back, and the groups that they are still to be asked about."""
-        self._greeting: set[NodeName] = set()
+        self._awaiting_response: set[NodeName] = set()
         """Nodes that have not yet responded to a query."""
-        self._given_up: dict[GroupID, tuple[Voter, ...]] = {}
+        self._broken_groups: dict[GroupID, tuple[Voter, ...]] = {}
         """Groups whose replica here broke, and their voters."""
 
     def tick(self) -> None:
         """Called at every tick of the node."""
         now = self._clock()
-        if now >= self._beat_at:
-            self._beat_at = now + self._heartbeat
+        if now >= self._next_heartbeat_at:
+            self._next_heartbeat_at = now + self._heartbeat
             self._others.beat()
             self._presence.tick()
         for name in list(self._greetings):
@@ -123,7 +123,7 @@ class Dormancy:
     def gave_up(self, replica: Replica) -> None:
         """Notify the group's other members that this node's replica is broken.
         Dormant followers would otherwise wait forever, because this node is still alive."""
-        self._given_up[replica.group] = replica.raft.voters
+        self._broken_groups[replica.group] = replica.raft.voters
         for voter in replica.raft.voters:
             self._announce_resigned(voter.node, replica.group)
 
@@ -173,13 +173,13 @@ class Dormancy:
         if name in self._presence.opening:
             return
         self._greetings[name] = deque(self._replicas.groups)
-        for group, voters in self._given_up.items():
+        for group, voters in self._broken_groups.items():
             if group not in self._replicas.groups and any(voter.node == name for voter in voters):
                 self._announce_resigned(name, group)
 
     def _greet_some(self, name: NodeName) -> None:
         """Send the next query, unless many groups are awake: the groups that disagree would wake as well."""
-        if name in self._greeting or self._replicas.crowded:
+        if name in self._awaiting_response or self._replicas.crowded:
             return
         groups, rows = self._greetings[name], list[SleepQuestion]()
         followers: list[Replica] = []
@@ -210,9 +210,9 @@ class Dormancy:
     def propose_sleep(self) -> None:
         """Make the groups dormant that are led here and need no ticks, once in each `IDLE_CHECK_INTERVAL_S`."""
         now = self._clock()
-        if now < self._look_at:
+        if now < self._next_idle_check_at:
             return
-        self._look_at = now + IDLE_CHECK_INTERVAL_S
+        self._next_idle_check_at = now + IDLE_CHECK_INTERVAL_S
         asked: dict[NodeName, list[SleepQuestion]] = {}
         unled: list[Replica] = []
         for group, replica in list(self._replicas.active.items()):
@@ -270,7 +270,7 @@ class Dormancy:
         """Ask a node that came back about sleeping groups. If it goes away again, they sleep on without it."""
 
         def answered(refused: list[GroupID]) -> None:
-            self._greeting.discard(name)
+            self._awaiting_response.discard(name)
             self._replicas.wake(refused)
             disagree = set(refused)
             for group, term, end, _start in rows:
@@ -280,9 +280,9 @@ class Dormancy:
                     _acknowledge(replica, voter, AppendReply(term, Position(*end), 0))
 
         def failed(_gone: Any) -> None:
-            self._greeting.discard(name)
+            self._awaiting_response.discard(name)
 
-        self._greeting.add(name)
+        self._awaiting_response.add(name)
         self._propose(name, rows).addCallbacks(answered, failed)
 
     def ask_follower(self, voter: Voter, replicas: Sequence[Replica]) -> Deferred[list[GroupID]]:

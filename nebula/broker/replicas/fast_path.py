@@ -139,7 +139,7 @@ class FastPath:
         self.budget: BudgetQueue | None = None
         self.budget_exceeded: Callable[[Any, int], None] = lambda connection, _size: connection.take_back()
         """Called for a client whose request exceeds the commit budget, and calls `grant_credit`."""
-        self.client_limits: Callable[[], tuple[int, ...]] = tuple
+        self.client_limits: Callable[[], tuple[int, ...]] = lambda: ()
         """Returns the last fields of `WaitLimits`. The Kafka server sets these three."""
         self.clients: dict[int, AttachableConnection] = {}
         self._connections: dict[int, tuple[AttachableConnection, Callable[[Released], None] | None]] = {}

@@ -34,10 +34,11 @@ from nebula.errors.words import format_duration, lost_advice
 from nebula.model import TopicPartition
 
 if TYPE_CHECKING:
+    from nebula.broker.http.console.responses.groups import GroupResponse
     from nebula.broker.monitoring.types import GroupPartition
-    from nebula.client import Moving, NebulaClient, Node, PartitionInfo
+    from nebula.client import GroupInfo, Lag, Moving, NebulaClient, Node, PartitionInfo
 
-SHOWN = 10
+MAX_SHOWN = 10
 """Partitions of a topic that are described one by one."""
 
 
@@ -52,9 +53,9 @@ def explain(name: str, brokers: BrokerList) -> None:
     with connect(brokers) as client:
         topics = client.topics(internal=True)
         topic, number = parse_partition(client, name)
-        called = _Names(client)
+        cluster = _ClusterDetails(client)
         try:
-            lines = _topic(client, topic, number, called) if topic in topics else None
+            lines = _topic(client, topic, number, cluster) if topic in topics else None
             if lines is not None and _waits_for_restore(client, topic):
                 _print(
                     f"{topic} accepts no records until its restore is finished. Run `nebula doctor` for the next step."
@@ -102,75 +103,78 @@ def _waits_for_restore(client: NebulaClient, topic: str) -> bool:
     return _config(client, topic, "nebula.restoring") == "true"
 
 
-def _topic(client: NebulaClient, topic: str, number: int | None, called: _Names) -> Iterator[str]:
+def _topic(client: NebulaClient, topic: str, number: int | None, cluster: _ClusterDetails) -> Iterator[str]:
     """Explain the partition `number`, or a whole topic: one summary of its healthy partitions,
     and each of the others individually."""
-    (info,) = with_reported_isr(client, [client.describe_topic(topic)], called.by_id)
+    (info,) = with_reported_isr(client, [client.describe_topic(topic)], cluster.names_by_id)
     partitions = info.partitions
     if number is not None and number >= len(partitions):
         raise NoSuchTopic(f"{topic}-{number}: the topic has {len(partitions)} partitions")
     partitions = partitions if number is None else [partitions[number]]
     note_missing_offsets(topic, (each for each in partitions if each.leader >= 0))  # the others are explained
     if len(partitions) == 1:
-        yield from _partition(client, topic, partitions[0], called)
+        yield from _partition(client, topic, partitions[0], cluster)
         return
-    ill = [each for each in partitions if not is_healthy(each)]
-    well = len(partitions) - len(ill)
-    if well:
-        which = f"{well} of {len(partitions)} partitions of {topic} are" if ill else f"{topic} is"
+    unhealthy = [each for each in partitions if not is_healthy(each)]
+    healthy_count = len(partitions) - len(unhealthy)
+    if healthy_count:
+        which = f"{healthy_count} of {len(partitions)} partitions of {topic} are" if unhealthy else f"{topic} is"
         how = "intact" if _waits_for_restore(client, topic) else "healthy"
         yield f"{which} {how}: every partition has a leader, and every replica is in sync."
-    if not ill and all(min(each.low, each.high) >= 0 for each in partitions):
+    if not unhealthy and all(min(each.low, each.high) >= 0 for each in partitions):
         held = sum(each.high - each.low for each in partitions)
         yield (
-            f"It holds {format_count(held, 'record')} in {format_count(well, 'partition')}. "
+            f"It holds {format_count(held, 'record')} in {format_count(healthy_count, 'partition')}. "
             f"For the details of one partition, run `nebula explain {topic}-0`."
         )
-    late = {frozenset(out_of_sync(each)) for each in ill}
-    if len(ill) > 1 and len(late) == 1 and all(each.leader >= 0 for each in ill):
+    lagging = {frozenset(out_of_sync(each)) for each in unhealthy}
+    if len(unhealthy) > 1 and len(lagging) == 1 and all(each.leader >= 0 for each in unhealthy):
         yield (
-            f"{len(ill)} of {len(partitions)} partitions of {topic} have the same replicas out of sync. "
+            f"{len(unhealthy)} of {len(partitions)} partitions of {topic} have the same replicas out of sync. "
             "The first of them:"
         )
-        yield from _partition(client, topic, ill[0], called)
+        yield from _partition(client, topic, unhealthy[0], cluster)
         return
-    for each in ill[:SHOWN]:
-        if well or each is not ill[0]:
+    for each in unhealthy[:MAX_SHOWN]:
+        if healthy_count or each is not unhealthy[0]:
             yield ""
-        yield from _partition(client, topic, each, called)
-    if len(ill) > SHOWN:
+        yield from _partition(client, topic, each, cluster)
+    if len(unhealthy) > MAX_SHOWN:
         yield ""
-        yield f"{len(ill) - SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
+        yield f"{len(unhealthy) - MAX_SHOWN} more partitions are unhealthy. `nebula topic describe {topic}` lists them."
 
 
-def _partition(client: NebulaClient, topic: str, each: PartitionInfo, called: _Names) -> Iterator[str]:
+def _partition(client: NebulaClient, topic: str, each: PartitionInfo, cluster: _ClusterDetails) -> Iterator[str]:
     number, nodes = each.partition, client.nodes()
-    ours = is_nebula(client, nodes)
-    known = {node.id for node in nodes if ours or node.running}
+    on_nebula = is_nebula(client, nodes)
+    known = {node.id for node in nodes if on_nebula or node.running}
     name, move = f"{topic}-{number}", None
-    if ours and not is_healthy(each):
-        move = called.moves.get(TopicPartition(topic, number))
+    if on_nebula and not is_healthy(each):
+        move = cluster.moves.get(TopicPartition(topic, number))
     if move is not None:  # a new replica becomes a voter only when it has caught up
         voters = [node for node in each.replicas if node not in move.adding or node in each.isr]
         each = each._replace(replicas=voters)
-    needed = len(each.replicas) // 2 + 1 if ours else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
-    if ours and each.leader >= 0:
+    needed = (
+        len(each.replicas) // 2 + 1 if on_nebula else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
+    )
+    if on_nebula and each.leader >= 0:
         needed = max(
             needed, min(_min_isr(client, topic), len(each.replicas), len(move.goal if move else each.replicas))
         )
     many = len(each.replicas) != 1
-    on_disk = "on disk " if ours else ""
+    on_disk = "on disk " if on_nebula else ""
     needing = f"{needed} of them" if many else "it"
     yield (
-        f"{name} is stored on {called[each.replicas]}; {needing} must have a record {on_disk}before it is acknowledged."
+        f"{name} is stored on {cluster.names(each.replicas)}; "
+        f"{needing} must have a record {on_disk}before it is acknowledged."
     )
     if move is not None:
-        yield _describe_move(move, each.replicas, known, called)
+        yield _describe_move(move, each.replicas, known, cluster)
     if each.leader < 0:
         yield "It has no leader, so it can be neither written nor read."
-        yield _lost(client, name) or _leaderless(each, nodes, needed, ours, called)
+        yield _lost(client, name) or _leaderless(each, nodes, needed, on_nebula, cluster)
         return
-    yield f"Its leader is {called[[each.leader]]}, in term {each.term} (each election begins a new term)."
+    yield f"Its leader is {cluster.names([each.leader])}, in term {each.term} (each election begins a new term)."
     if each.low >= 0:
         yield (
             f"It holds {format_count(each.high - each.low, 'record')}, offsets {each.low} to {each.high - 1}."
@@ -178,11 +182,11 @@ def _partition(client: NebulaClient, topic: str, each: PartitionInfo, called: _N
             else (f"It holds no records; the next one gets offset {each.high}.")
         )
     yield from _held_up(client, TopicPartition(topic, number))
-    late = out_of_sync(each)
-    if late:
-        gone = [node for node in late if node not in known]
-        yield f"Out of sync or down: {called[late]}" + (
-            f"; not registered as running: {called[gone]}." if gone else "."
+    lagging = out_of_sync(each)
+    if lagging:
+        gone = [node for node in lagging if node not in known]
+        yield f"Out of sync or down: {cluster.names(lagging)}" + (
+            f"; not registered as running: {cluster.names(gone)}." if gone else "."
         )
         left = len(each.isr) - needed
         if left > 0:
@@ -194,15 +198,15 @@ def _partition(client: NebulaClient, topic: str, each: PartitionInfo, called: _N
         yield "Every replica is in sync" + ("." if _waits_for_restore(client, topic) else ": the partition is healthy.")
     preferred = each.replicas[0]
     if preferred != each.leader and move is None:
-        yield f"Its preferred leader is {called[[preferred]]}; leadership returns to it once it has caught up."
+        yield f"Its preferred leader is {cluster.names([preferred])}; leadership returns to it once it has caught up."
 
 
-def _describe_move(move: Moving, voters: Sequence[int], running: Container[int], called: _Names) -> str:
-    text = f"It is moving to {called[move.goal]}."
+def _describe_move(move: Moving, voters: Sequence[int], running: Container[int], cluster: _ClusterDetails) -> str:
+    text = f"It is moving to {cluster.names(move.goal)}."
     if learners := [node for node in move.adding if node not in voters]:
-        text += f" A new replica ({called[learners]}) counts only once it has caught up."
+        text += f" A new replica ({cluster.names(learners)}) counts only once it has caught up."
     if down := [node for node in learners if node not in running]:
-        text += f" The move waits for {called[down]}, which is down."
+        text += f" The move waits for {cluster.names(down)}, which is down."
     return text
 
 
@@ -227,7 +231,7 @@ def _held_up(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
     except ClientError as silent:  # this command is needed most when nodes are down
         yield f"Open transactions could not be checked: {silent.text or silent.what}."
         return
-    for each in sorted(found, key=lambda each: each.partitions[tp])[:SHOWN]:
+    for each in sorted(found, key=lambda each: each.partitions[tp])[:MAX_SHOWN]:
         name, first = typed_name(each), each.partitions[tp]
         if each.name:
             open_for, timeout = format_duration(age(each)), format_duration(each.timeout_ms / 1000)
@@ -254,17 +258,17 @@ def _lost(client: NebulaClient, name: str) -> str:
     )
 
 
-def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, ours: bool, called: _Names) -> str:
+def _leaderless(each: PartitionInfo, nodes: list[Node], needed: int, on_nebula: bool, cluster: _ClusterDetails) -> str:
     """Advice on how to get a leader for the partition."""
-    if not ours:
-        return f"Start a node that was in the ISR: {called[each.isr]}."
-    mine = [node for node in nodes if node.id in each.replicas]
-    reasons = together(why_silent, [(node.host, node.port) for node in mine])
-    silent = [node.id for node, why in zip(mine, reasons, strict=True) if why is not None]
+    if not on_nebula:
+        return f"Start a node that was in the ISR: {cluster.names(each.isr)}."
+    hosts = [node for node in nodes if node.id in each.replicas]
+    reasons = together(why_silent, [(node.host, node.port) for node in hosts])
+    silent = [node.id for node, why in zip(hosts, reasons, strict=True) if why is not None]
     if len(each.replicas) - len(silent) < needed:
         return (
-            f"Start {called[silent]}: a quorum needs {needed} of {len(each.replicas)} replicas, and too few respond. "
-            "If these nodes are running, run `nebula doctor`."
+            f"Start {cluster.names(silent)}: a quorum needs {needed} of {len(each.replicas)} replicas, "
+            "and too few respond. If these nodes are running, run `nebula doctor`."
         )
     return (
         "A quorum of its nodes responds, so it should elect a leader within seconds. "
@@ -306,33 +310,7 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
         yield shared if len(info.members) > 1 else "Its only member consumes all partitions."
         if idle:
             yield f"{len(idle)} of them are idle, because there are more members than partitions."
-    known = [each for each in lags if each.lag >= 0]
-    if known:
-        worst = max(known, key=lambda each: each.lag)
-        total = sum(each.lag for each in known)
-        yield f"Its total lag is {format_count(total, 'record')}" + (
-            f", and the highest lag is in {worst.topic}-{worst.partition} ({worst.lag})." if total else "."
-        )
-        if len(known) < len(lags):
-            yield f"That leaves out {format_count(len(lags) - len(known), 'partition')} without a committed offset."
-        waiting = max((each.seconds or 0.0 for each in known), default=0.0)
-        if report and queue and (delayed := queue.get("delayed")):
-            yield f"That includes {format_count(delayed, 'delayed job')}."
-            waiting = report["seconds"] or 0.0  # Kafka's APIs, the fallback, cannot tell which job is due first
-        if waiting:
-            bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
-            yield f"The oldest record that it has not consumed was published {bound}{format_duration(waiting)} ago."
-        read = {
-            tp for member in info.members for tp in member.assignment
-        }  # members of a share group have them together
-        stuck = [each for each in known if each.lag and (each.topic, each.partition) not in read]
-        if stuck:
-            yield (
-                f"No member is consuming {_list(f'{each.topic}-{each.partition}' for each in stuck)}, although records "
-                "are waiting."
-            )
-    else:
-        yield "It has not committed any offsets yet."
+    yield from _describe_lag(info, lags, report)
     yield from _waiting_retries(report.get("partitions", ()) if report else ())
     if report and (failures := report.get("failures")):
         yield from describe_failures(name, failures)
@@ -341,19 +319,48 @@ def _group(client: NebulaClient, name: str) -> Iterator[str]:
         yield from (f"  {line}" for line in rebalances(portrait))
 
 
+def _describe_lag(info: GroupInfo, lags: Sequence[Lag], report: GroupResponse | None) -> Iterator[str]:
+    """Describe a group's lag, and name the partitions with lag that no member consumes."""
+    known = [each for each in lags if each.lag >= 0]
+    if not known:
+        yield "It has not committed any offsets yet."
+        return
+    worst = max(known, key=lambda each: each.lag)
+    total = sum(each.lag for each in known)
+    yield f"Its total lag is {format_count(total, 'record')}" + (
+        f", and the highest lag is in {worst.topic}-{worst.partition} ({worst.lag})." if total else "."
+    )
+    if len(known) < len(lags):
+        yield f"That leaves out {format_count(len(lags) - len(known), 'partition')} without a committed offset."
+    waiting = max((each.seconds or 0.0 for each in known), default=0.0)
+    if report and (queue := report.get("queue")) and (delayed := queue.get("delayed")):
+        yield f"That includes {format_count(delayed, 'delayed job')}."
+        waiting = report["seconds"] or 0.0  # Kafka's APIs, the fallback, cannot tell which job is due first
+    if waiting:
+        bound = "at least " if any(each.lag and each.seconds is None for each in known) else ""
+        yield f"The oldest record that it has not consumed was published {bound}{format_duration(waiting)} ago."
+    assigned = {tp for member in info.members for tp in member.assignment}
+    stuck = [each for each in known if each.lag and (each.topic, each.partition) not in assigned]
+    if stuck:
+        yield (
+            f"No member is consuming {_list(f'{each.topic}-{each.partition}' for each in stuck)}, although records "
+            "are waiting."
+        )
+
+
 def _waiting_retries(partitions: Iterable[GroupPartition]) -> Iterator[str]:
     """Name the first record of each partition that waits for a retry."""
     rows = [row for row in partitions if row.get("retry_offset") is not None]
-    for row in rows[:SHOWN]:
+    for row in rows[:MAX_SHOWN]:
         finished = f", and it has finished {format_count(row['finished'], 'other record')}" if row["finished"] else ""
         finished += f" after offset {row['committed']}" if finished else ""
         name = f"{row['topic']}-{row['partition']}"
         yield f"In {name}, offset {row['retry_offset']} waits for its next attempt{finished}."
-    if len(rows) > SHOWN:
-        yield f"Records also wait for a retry in {format_count(len(rows) - SHOWN, 'other partition')}."
+    if len(rows) > MAX_SHOWN:
+        yield f"Records also wait for a retry in {format_count(len(rows) - MAX_SHOWN, 'other partition')}."
 
 
-class _Names:
+class _ClusterDetails:
     """The names of the nodes, and the reassignments, fetched on first use.
     Kafka's brokers, and the nodes of an unresponsive cluster, have only numbers."""
 
@@ -361,7 +368,7 @@ class _Names:
         self._client = client
 
     @cached_property
-    def by_id(self) -> dict[int, str]:
+    def names_by_id(self) -> dict[int, str]:
         return node_names(self._client)
 
     @cached_property
@@ -370,8 +377,8 @@ class _Names:
             return dict(self._client.moving(timeout=REPORT_TIMEOUT_S))
         return {}
 
-    def __getitem__(self, numbers: Sequence[int]) -> str:
-        return _list(self.by_id.get(number, f"node {number}") for number in numbers)
+    def names(self, numbers: Sequence[int]) -> str:
+        return _list(self.names_by_id.get(number, f"node {number}") for number in numbers)
 
 
 def _list(items: Iterable[object]) -> str:

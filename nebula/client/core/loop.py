@@ -200,8 +200,9 @@ class Alarm:
 # Rules:
 #
 # 1. Callbacks never run inside `resolve` or `reject`: they are queued, and `Loop.run` calls them. So no function is
-# re-entered. 2. A promise is settled once; later results are dropped. 3. Cancelling a task raises `CancelledByCaller`
-# where it waits; cancelling a promise calls its canceller.
+#    re-entered.
+# 2. A promise is settled once; later results are dropped.
+# 3. Cancelling a task raises `CancelledByCaller` where it waits; cancelling a promise calls its canceller.
 
 
 class Promise(Generic[T]):

@@ -23,6 +23,7 @@ everything is healed and comes to rest, all records are read back, and the judge
     world.py        what operations and faults need to know of the cluster
     producers.py    producers, one class for each library
     consumers.py    consumers, one class for each library
+    writers.py      threads that write
     readers.py      threads that read, alone and in groups
     transactors.py  programs that write in transactions
     queue_users.py  a queue and how its workers work, which simulated clusters have too

@@ -21,10 +21,10 @@ from nebula.testing.storm.world import StormContext
 BURSTS = 1, 1, 3, 10
 """How many tasks are written at once."""
 PAUSE_S = 0.5
-"""The longest pause between two bursts, or between two shifts of a worker."""
+"""The longest pause between two bursts, or before a worker rejoins."""
 FINISH_S = 120.0
 """Seconds in which the workers of a healed cluster finish what is left."""
-CALM_S = 120.0
+LAST_WORKER_TIMEOUT_S = 120.0
 """Seconds in which the last worker gets all that is left. Others that have vanished kept it for a few seconds."""
 log = logging.getLogger(__name__)
 
@@ -72,7 +72,9 @@ class TaskWorking(Thread):
             while self._should_continue():
                 try:
                     with client.consume(TOPIC, group=GROUP, protocol="share") as records:
-                        finished(shift(AwaitedClient(records), self._tasks, self._should_continue, self._gives_up))
+                        finished(
+                            work_on_tasks(AwaitedClient(records), self._tasks, self._should_continue, self._gives_up)
+                        )
                 except (ClientError, GivesUp) as why:
                     log.warning("%s leaves the queue: %s", self.name, why)
                 time.sleep(self._rng.random() * PAUSE_S)
@@ -117,7 +119,7 @@ class StormQueue:
     def judge(self, world: StormContext) -> list[Violation]:
         """Be the last worker, until every record has ended."""
         world.timeline.note(f"{len(self.tasks.tries)} tasks of the queue are checked")
-        until = time.monotonic() + CALM_S
+        until = time.monotonic() + LAST_WORKER_TIMEOUT_S
         with world.client.consume(TOPIC, group=GROUP, protocol="share") as records:
             return finished(finish(world.admin, AwaitedClient(records), self.tasks, lambda: time.monotonic() < until))
 
@@ -134,7 +136,7 @@ UNREAD = -1
 """The lag of a partition that the group has not read yet."""
 MAX_DELIVERIES = 25
 """How often a task is given out at most. Workers give up more rarely."""
-ALTER_CONFIGS, OF_GROUPS = 44, 32
+INCREMENTAL_ALTER_CONFIGS, GROUP_RESOURCE = 44, 32
 
 
 class GivesUp(Exception):
@@ -152,14 +154,14 @@ async def make_queue(cluster: OperatedCluster) -> None:
         "share.heartbeat.interval.ms": "500",
     }
     rows = [{"name": name, "config_operation": 0, "value": value} for name, value in configs.items()]
-    group = {"resource_type": OF_GROUPS, "resource_name": GROUP, "configs": rows}
-    answer = await cluster.call(ALTER_CONFIGS, 1, {"resources": [group], "validate_only": False})
+    group = {"resource_type": GROUP_RESOURCE, "resource_name": GROUP, "configs": rows}
+    answer = await cluster.call(INCREMENTAL_ALTER_CONFIGS, 1, {"resources": [group], "validate_only": False})
     (row,) = answer["responses"]
     if row["error_code"]:
         raise Refused(f"the configs of group {GROUP}: {row['error_message']}")
 
 
-async def shift(
+async def work_on_tasks(
     records: Any, tasks: RecordedTasks, should_continue: Callable[[], object], gives_up: Callable[[], bool]
 ) -> None:
     """Take tasks and accept them, as one member of the group.

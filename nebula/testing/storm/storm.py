@@ -7,10 +7,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from functools import partial
 from itertools import cycle
 from random import Random
-from threading import Event, Lock, Thread
+from threading import Event, Thread
 from typing import Any
 
 from nebula.client import NebulaClient
@@ -20,7 +19,7 @@ from nebula.records.batch import Header, walk
 from nebula.records.record import read_records
 from nebula.testing.history.evidence import KnownRecord
 from nebula.testing.history.judge import Violation
-from nebula.testing.history.recorder import History, RecordedSender
+from nebula.testing.history.recorder import History
 from nebula.testing.history.values import decode, encode
 from nebula.testing.processes import eventually
 from nebula.testing.storm import faults, nodes, operations
@@ -33,13 +32,14 @@ from nebula.testing.storm.new_queues import NewQueues
 from nebula.testing.storm.operations import create, create_kept
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
-from nebula.testing.storm.producers import DELIVERY_S, PRODUCERS, StormProducer
+from nebula.testing.storm.producers import DELIVERY_S
 from nebula.testing.storm.queue_users import StormQueue
 from nebula.testing.storm.readers import Reading
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 from nebula.testing.storm.transactors import StormLedger
 from nebula.testing.storm.world import READY_S, StormContext
+from nebula.testing.storm.writers import Writing
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors
 
@@ -65,7 +65,7 @@ class Storm:
         self._world = StormContext(
             cluster, self._client, topics, self._timeline, atlas, history, plan.copies, plan.kept_partitions
         )
-        self._calm = Event()
+        self._ending = Event()
         clients = (cluster.bootstrap, topics, self._timeline)
         self._writing = [
             Writing(kind, f"{kind}-{number}", history, *clients, self._rng(f"writer {number}"))
@@ -87,8 +87,8 @@ class Storm:
         if plan.workers:
             self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._rng))
         work = [(self._operate, f"operator {number}") for number in range(plan.operators)]
-        work += [(self._break, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
-        work += [(self._break_store, "store faults")] if plan.store_faults else []
+        work += [(self._inject_faults, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
+        work += [(self._inject_store_faults, "store faults")] if plan.store_faults else []
         work.append((self._watch_offsets, "onlooker"))
         self._working = [Thread(target=call, args=(self._rng(name),), name=name, daemon=True) for call, name in work]
         self._watch = nodes.NodeWatch(cluster, atlas)
@@ -113,7 +113,7 @@ class Storm:
         for thread in (self._watch, *self._writing, *self._reading, *self._working):
             thread.start()
         time.sleep(self._plan.seconds)
-        outcome.violations += self._rest(outcome)
+        outcome.violations += self._stop_workload(outcome)
         try:
             outcome.violations += self._judge(outcome)
             for programs in self._programs:
@@ -135,15 +135,15 @@ class Storm:
         # which would delay the check that the copies commit again.
         kinds = [kind for kind in OPERATIONS if not (kind is operations.delete and self._plan.link_outages)]
         weights = [OPERATIONS[kind] for kind in kinds]
-        while not self._calm.wait(rng.random() * self._plan.pause_s):
+        while not self._ending.wait(rng.random() * self._plan.pause_s):
             kind = rng.choices(kinds, weights)[0]
             try:
                 finished(kind(self._world, rng))
             except Exception as error:
                 self._timeline.failed.append(f"{kind.__name__}: {type(error).__name__}: {error}")
 
-    def _break(self, rng: Random) -> None:
-        while not self._calm.wait(rng.uniform(0.5, self._plan.fault_pause_s)):
+    def _inject_faults(self, rng: Random) -> None:
+        while not self._ending.wait(rng.uniform(0.5, self._plan.fault_pause_s)):
             kind = rng.choice(self._plan.faults)
             try:
                 if faults.play(self._world, kind, rng):
@@ -151,16 +151,16 @@ class Storm:
             except Exception as error:
                 self._timeline.failed.append(f"{kind}: {type(error).__name__}: {error}")
 
-    def _break_store(self, rng: Random) -> None:
+    def _inject_store_faults(self, rng: Random) -> None:
         kinds = cycle(self._plan.store_faults)
-        while not self._calm.wait(rng.uniform(2.0, self._plan.pause_s * 2)):
+        while not self._ending.wait(rng.uniform(2.0, self._plan.pause_s * 2)):
             kind = next(kinds)
             faults.play_store_fault(self._world, kind, rng)
             self._faults[kind] += 1
 
     def _watch_offsets(self, rng: Random) -> None:
         """Query offsets periodically. They must never decrease, and must cover everything acknowledged before."""
-        while not self._calm.wait(rng.uniform(0.5, 2.0)):
+        while not self._ending.wait(rng.uniform(0.5, 2.0)):
             live = self._world.topics.live()
             try:
                 if live:
@@ -168,16 +168,16 @@ class Storm:
             except NebulaError:
                 pass  # the topic was deleted meanwhile, or no node can respond now
 
-    def _rest(self, outcome: Outcome) -> list[Violation]:
+    def _stop_workload(self, outcome: Outcome) -> list[Violation]:
         """End operations, faults and clients. Return what failed or did not end."""
         self._timeline.note("the storm ends: faults are healed, and operations, writers and readers finish")
-        self._calm.set()
+        self._ending.set()
         if not self._world.cluster.old:
-            self._hush()
+            self._stop_clients()
         for thread in self._working:
             thread.join(READY_S * 2)
         faults.finish_upgrade(self._world)  # while clients continue
-        self._hush()
+        self._stop_clients()
         found = [Violation("operation failed", "cluster", text) for text in self._timeline.failed]
         found += self._world.violations
         for writing in self._writing:
@@ -200,7 +200,7 @@ class Storm:
             found += programs.rest()
         return found
 
-    def _hush(self) -> None:
+    def _stop_clients(self) -> None:
         for stop in [client.stop for client in self._writing] + [client.stop for client in self._reading]:
             stop.set()
 
@@ -436,105 +436,3 @@ def _record(record: KnownRecord, header: Header) -> KnownRecord:
     """librdkafka begins a new epoch whenever it gives a record up,
     such as one for a deleted topic (docs/clients.md)."""
     return record._replace(epoch=header.producer_epoch) if record.writer.startswith("librdkafka") else record
-
-
-MAX_RECORDS_IN_FLIGHT = 2000
-"""How many unanswered records a writer may have. With more it waits, as a program with a bounded buffer does."""
-HOPELESS = 50
-"""The consecutive rejected records, for existing topics, after which a producer counts as broken and is replaced."""
-KEYS = 40
-PAUSES_S = (0.01, 1.0, 2.0, 3.0)
-"""Pauses between two bursts."""
-
-
-class Writing(Thread):
-    """Threads that write bursts of numbered records to random topics.
-
-    It replaces its producer when that has ended permanently.
-    """
-
-    def __init__(
-        self,
-        kind: str,
-        name: str,
-        history: History,
-        bootstrap: str,
-        topics: OperatedTopics,
-        timeline: Timeline,
-        rng: Random,
-    ) -> None:
-        super().__init__(name=f"writer {name}", daemon=True)
-        self.kind = kind
-        self.stop = Event()
-        self.stored = 0
-        """How many records were acknowledged."""
-        self.refused: Counter[str] = Counter()
-        """Errors of records for topics that exist: the client's text, and how often."""
-        self.waiting = 0
-        self._name = name
-        self._history = history
-        self._senders: list[tuple[str, RecordedSender]] = []
-        """One for each producer that it had, oldest first, with its name."""
-        self._brokers = bootstrap
-        self._topics = topics
-        self._timeline = timeline
-        self._rng = rng
-        self._lock = Lock()
-        self._row = 0
-        """How many records were refused since the last one that was stored."""
-
-    def run(self) -> None:
-        producer = self._open()
-        closing: list[Thread] = []
-        while not self.stop.is_set():
-            topic = self._topics.pick(self._rng)
-            if topic is not None:
-                self._burst(producer, topic)
-            producer.serve(self._rng.choice(PAUSES_S))
-            while self.waiting > MAX_RECORDS_IN_FLIGHT and not self.stop.is_set():
-                producer.serve(0.05)
-            if self._row > HOPELESS:
-                self._timeline.note(f"{self.kind} {self._senders[-1][0]} has failed permanently and is replaced")
-                closing.append(Thread(target=producer.close, daemon=True))
-                closing[-1].start()
-                producer = self._open()
-        producer.close()
-        for thread in closing:
-            thread.join()
-
-    def _open(self) -> StormProducer:
-        make, idempotent, _module = PRODUCERS[self.kind]
-        self._row = 0
-        name = f"{self._name}.{len(self._senders)}"
-        # A non-idempotent producer's retry to a new leader may arrive after records that it sent later.
-        self._senders.append((name, self._history.writer(name, once=idempotent, ordered=idempotent)))
-        return make(self._brokers, idempotent)
-
-    def _burst(self, producer: StormProducer, topic: OperatedTopic) -> None:
-        """Send some records: mostly a few small ones, sometimes many, sometimes large ones."""
-        count, size = self._rng.choice(((1, 100), (5, 200), (20, 200), (20, 200), (100, 500), (400, 100), (20, 50_000)))
-        name, sender = self._senders[-1]
-        rows = []
-        for _ in range(count):
-            key = b"k%d" % self._rng.randrange(KEYS)
-            number = sender.send(topic.recorded, key)
-            rows.append((key, encode(name, number, size), partial(self._on_delivery, topic, sender, number)))
-        with self._lock:
-            self.waiting += count
-        producer.send(topic.name, rows)
-
-    def _on_delivery(
-        self, topic: OperatedTopic, sender: RecordedSender, number: int, partition: int, offset: int, error: str
-    ) -> None:
-        """A record was stored, or the producer gave it up. Then it may be stored all the same."""
-        with self._lock:
-            self.waiting -= 1
-        if not error:
-            self._row = 0
-            self.stored += 1
-            if offset is not None and offset >= 0:  # a client may learn only that the record was stored before
-                sender.stored(number, partition, offset)
-        elif topic.ended is None and not (topic.again and "_UNKNOWN_TOPIC" in error):
-            # Not counted: a topic that was made again is unknown to librdkafka until it asks afresh.
-            self._row += 1
-            self.refused[f"{topic.name}{' (made again)' if topic.again else ''}: {error}"] += 1

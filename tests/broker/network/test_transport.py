@@ -255,7 +255,7 @@ class OwnTransportTests(SynchronousTestCase):
         self.turn_until(lambda: bool(self.server.events))
         for _ in range(3):
             self.turn()
-        self.assertEqual((self.server.events, self.server._frames._own), (["asked for 512000"], None))
+        self.assertEqual((self.server.events, self.server._frames._large_frame), (["asked for 512000"], None))
         self.server._frames.begin()
         self.server.resume()
         self.turn_until(lambda: len(self.server.frames) == 3)

@@ -25,7 +25,7 @@ class SupervisorTests(SynchronousTestCase):
         self.addCleanup(self.socket.close)
         self.socket.bind(self.address)
         environ = {"NOTIFY_SOCKET": "@" + self.address[1:], "WATCHDOG_USEC": "4000000"}
-        self.assertTrue(Supervisor.is_there(environ))
+        self.assertTrue(Supervisor.is_configured(environ))
         self.supervisor = Supervisor(environ, self.clock, lambda: self.wrong)
 
     def heard(self) -> list[str]:
@@ -80,4 +80,4 @@ class SupervisorTests(SynchronousTestCase):
         self.supervisor.ready()
         self.supervisor.stopService()
         for environ in ({}, {"NOTIFY_SOCKET": ""}, {"NOTIFY_SOCKET": "relative"}):
-            self.assertFalse(Supervisor.is_there(environ))
+            self.assertFalse(Supervisor.is_configured(environ))

@@ -412,7 +412,7 @@ class ProgramTests(WorldCase):
         """If this failed, a task that is never redelivered would count as done."""
         tasks, consumer = RecordedTasks(), Mock(poll=Mock(side_effect=[records(b"a"), records(b"b")]))
         tasks.stored([b"a", b"b"])
-        work = queue_users.shift(AwaitedClient(consumer), tasks, lambda: True, Mock(side_effect=[False, True]))
+        work = queue_users.work_on_tasks(AwaitedClient(consumer), tasks, lambda: True, Mock(side_effect=[False, True]))
         self.assertRaises(queue_users.GivesUp, finished, work)
         self.assertIn("1 tasks (b)", tasks.judge({})[0].what)
 

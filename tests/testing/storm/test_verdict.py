@@ -18,7 +18,7 @@ from nebula.records.record import build_batch
 from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ClusterFailed
 from nebula.testing.storm import __main__ as command
-from nebula.testing.storm import disk_faults, faults, machines, nodes, playing, series, shelter, storm, world
+from nebula.testing.storm import disk_faults, faults, machines, nodes, playing, series, shelter, storm, world, writers
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
 from nebula.testing.storm.producers import Kind
@@ -207,9 +207,9 @@ class WriterTests(WorldCase):
         """If this failed, the checker would not know of an acknowledged record, or take a failed one for it."""
         topic, rows, shared = self.add_topic(), [], self.world
         dice = SimpleNamespace(choice=lambda among: among[-1], randrange=int)
-        writing = storm.Writing("kind", "w", shared.history, "", shared.topics, shared.timeline, dice)
+        writing = writers.Writing("kind", "w", shared.history, "", shared.topics, shared.timeline, dice)
         producer = Mock(send=lambda _topic, sent: rows.extend(sent), serve=lambda _seconds: writing.stop.set())
-        self.patch(storm, "PRODUCERS", {"kind": Kind(lambda *_arguments: producer, True, "")})
+        self.patch(writers, "PRODUCERS", {"kind": Kind(lambda *_arguments: producer, True, "")})
         writing.run()
         producer.close.assert_called_once()
         reports = (report for _key, _value, report in rows)

@@ -18,7 +18,7 @@ from nebula.broker.http.console.node_actions import NodeRemoval
 from nebula.broker.http.console.record_actions import RecordActions
 from nebula.broker.http.console.responses.access import UsedRuleRow
 from nebula.broker.http.console.responses.changes import ActionResponse, ChangedValue
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, body_integer, suggest_name, text
 from nebula.broker.http.console.topics import existing_topic
 from nebula.broker.http.console.transaction_actions import TransactionAborter
 from nebula.broker.kafka.connection import Caller
@@ -104,10 +104,10 @@ class Actions:
     async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
         """Execute or preview an action. :raises BadRequest: it is not possible."""
         if name not in self._all:
-            raise BadRequest(f"There is no action {name!r}.", near(name, self._all), 404)
+            raise BadRequest(f"There is no action {name!r}.", suggest_name(name, self._all), 404)
         known = {"preview", *PARAMETERS[name]}
         for unknown in sorted(body.keys() - known):
-            if remedy := near(unknown, sorted(known - body.keys())):
+            if remedy := suggest_name(unknown, sorted(known - body.keys())):
                 raise BadRequest(f"{name} has no parameter {unknown!r}.", remedy)
         doing = not body.get("preview")
         done = await self._all[name](body, reader, doing)
@@ -122,7 +122,7 @@ class Actions:
 
     async def _create(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
         topic, configs = text(body, "topic"), _plain(body)
-        partitions, replicas = (whole(body, name, -1, (1 << 15) - 1) for name in ("partitions", "replicas"))
+        partitions, replicas = (body_integer(body, name, -1, (1 << 15) - 1) for name in ("partitions", "replicas"))
         row = {
             "name": topic,
             "num_partitions": partitions,
@@ -209,7 +209,7 @@ class Actions:
         return _configured("group", group, configs, before, after, doing)
 
     async def _pause(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        group, seconds = await self._queue_name(body, reader), whole(body, "seconds", -1, MAX_PAUSE_S)
+        group, seconds = await self._queue_name(body, reader), body_integer(body, "seconds", -1, MAX_PAUSE_S)
         if not seconds:
             raise BadRequest("seconds is 0.", "Leave it out to pause the queue until it is resumed.")
         until_ms = None if seconds < 0 else self._group_details.wall_ms() + 1000 * seconds
@@ -255,7 +255,7 @@ class Actions:
         if strange or to == {}:
             said = f"{topic} has no partition {strange[0]!r}." if strange else "`to` does not specify any partition."
             raise BadRequest(said, f"Its partitions are 0 to {len(known.partitions) - 1}.")
-        only = whole(body, "partition", -1, len(known.partitions) - 1)
+        only = body_integer(body, "partition", -1, len(known.partitions) - 1)
         indices = range(len(known.partitions)) if only < 0 or isinstance(to, Mapping) else [only]
         targets = {index: at for index in indices if (at := await self._target(topic, index, to)) is not None}
         described = await self._internal_calls.group(group)
@@ -306,7 +306,7 @@ class Actions:
             if to[str(index)] is None:
                 raise BadRequest(f"The offset of partition {index} is null.", "It must be an integer.")
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
-            return min(max(start, whole(to, str(index), 0)), end)  # beyond them the group could not read on
+            return min(max(start, body_integer(to, str(index), 0)), end)  # beyond them the group could not read on
         if to in ("earliest", "latest"):
             start, end, _size = await self._span(topic, index, 0, 1 << 62)
             return int(start if to == "earliest" else end)
@@ -355,7 +355,7 @@ def _plain(body: ActionBody) -> dict[str, str | None]:
 def _check_names(configs: Mapping[str, str | None], known: Mapping[str, str]) -> None:
     """:raises BadRequest: a name is unknown. Kafka's protocol accepts the deletion of any name."""
     if unknown := sorted(configs.keys() - known.keys()):
-        raise BadRequest(f"There is no config {unknown[0]!r}.", near(unknown[0], known))
+        raise BadRequest(f"There is no config {unknown[0]!r}.", suggest_name(unknown[0], known))
 
 
 def _edited(own: Mapping[str, str], changes: Mapping[str, str | None]) -> dict[str, str]:

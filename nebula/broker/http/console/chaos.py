@@ -18,7 +18,7 @@ from twisted.internet.threads import deferToThread
 
 from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, current, note
 from nebula.broker.http.console.responses.changes import ChaosResponse, FaultRow
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text, whole
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, body_integer, suggest_name, text
 from nebula.model import NodeName
 from nebula.platforms import short_path
 
@@ -70,19 +70,19 @@ class Chaos:
             )
         do = text(body, "do")
         if do not in self._actions():
-            raise BadRequest(f"The action {do!r} is not available here.", near(do, self._actions()), 404)
+            raise BadRequest(f"The action {do!r} is not available here.", suggest_name(do, self._actions()), 404)
         if do == "heal":
             return await self._heal(doing)
         node, other = (str(body.get(name) or "") for name in ("node", "other"))
         for name in (node, *filter(None, [other])):
             if name not in nodes:
-                raise BadRequest(f"There is no node {name!r}.", near(name, nodes), 404)
+                raise BadRequest(f"There is no node {name!r}.", suggest_name(name, nodes), 404)
         if do in FAULTS:
             return self._inject(InjectedFault(do, node, other, time.time() + self._lasts(body)), doing)
         return await self._order(node, do) if doing else ActionOutcome(f"{do} would be applied to {node}.")
 
     def _lasts(self, body: ActionBody) -> int:
-        seconds = whole(body, "seconds", LASTS_S)
+        seconds = body_integer(body, "seconds", LASTS_S)
         if not 0 < seconds <= MAX_FAULT_S:
             raise BadRequest(f"seconds is {seconds}.", f"It must be between 1 and {MAX_FAULT_S}.")
         return seconds

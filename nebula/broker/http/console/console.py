@@ -68,7 +68,17 @@ from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.console.schedules import ScheduleHandlers
 from nebula.broker.http.console.search import Search, asked
-from nebula.broker.http.console.tables import ROWS, BadRequest, moment, near, not_caught_up, number, one, patch, table
+from nebula.broker.http.console.tables import (
+    ROWS,
+    BadRequest,
+    not_caught_up,
+    number,
+    patch,
+    query_text,
+    query_time,
+    suggest_name,
+    table,
+)
 from nebula.broker.http.console.tiers import TierHandlers
 from nebula.broker.http.console.timelines import (
     timeline,
@@ -317,7 +327,9 @@ class Console(NodeService):
 
         :raises BadRequest: a path cannot be watched.
         """
-        follower = LiveStream(reader, after or one(query, "after"), query.get("kind", []), query.get("watch", []))
+        follower = LiveStream(
+            reader, after or query_text(query, "after"), query.get("kind", []), query.get("watch", [])
+        )
 
         def begin(tell: Tell) -> Callable[[], None]:
             def send_if_permitted(name: str, event_id: str, data: Mapping[str, object]) -> None:
@@ -335,7 +347,7 @@ class Console(NodeService):
 
         :raises BadRequest: there is no such topic, a parameter is not valid, or the reader may not read it.
         """
-        name = one(query, "topic")
+        name = query_text(query, "topic")
         self._readers.check(reader, Operation.READ, Resource.TOPIC, name)
         self._check_caught_up()
         topic = self._cluster.topic(name)
@@ -467,7 +479,7 @@ class PathHandlers:
             "history": lambda query, _reader: history.history(query, pace()),
             "timeline": lambda query, _reader: timeline(events.events(), query),
             "events": lambda query, _reader: {
-                "entries": [each.as_stream_event for each in events.after(one(query, "after"))]
+                "entries": [each.as_stream_event for each in events.after(query_text(query, "after"))]
             },
             "rights": lambda query, _reader: permissions.list_acls(query, pace()),
             "users": lambda query, reader: permissions.users(query, reader, pace()),
@@ -499,7 +511,7 @@ class PathHandlers:
         elif len(path) == 2 and thing is not None:
             answer = await thing(path[1], query, reader)
         else:
-            hint = near(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
+            hint = suggest_name(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
             raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
         return {**now, **answer}
@@ -529,7 +541,7 @@ class PathHandlers:
         return await self._groups.notices(query, seen, Pace(self._turns), letters, retries)
 
     async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
-        is_current = one(query, "current") == "1"
+        is_current = query_text(query, "current") == "1"
         response = await self._groups.one(name, is_current)
         await self._failures.add_to(response, reader, is_current)
         return response
@@ -580,7 +592,7 @@ async def mirrors(statuses: MirrorStatuses, query: Query) -> MirrorsResponse:
     """All mirrors. With `brief` they have only partitions that need attention,
     because a page gets the response every second."""
     found = await statuses()
-    if one(query, "brief"):
+    if query_text(query, "brief"):
         for mirror in found:
             failing = [row for row in mirror["partitions"] if row["state"] in ("failing", "stopped")]
             mirror["partitions"] = sorted(failing, key=lambda row: row["state"] != "stopped")[:ROWS]
@@ -589,10 +601,10 @@ async def mirrors(statuses: MirrorStatuses, query: Query) -> MirrorsResponse:
 
 async def mirrored(statuses: MirrorStatuses, query: Query) -> MirroredResponse:
     """A page of one mirror's partitions. :raises BadRequest: there is no such mirror."""
-    name = one(query, "mirror")
+    name = query_text(query, "mirror")
     by_name = {mirror["name"]: mirror for mirror in await statuses()}
     if name not in by_name:
-        raise BadRequest(f"There is no mirror {name!r}.", near(name, by_name), 404)
+        raise BadRequest(f"There is no mirror {name!r}.", suggest_name(name, by_name), 404)
     rows: list[MirroredPartitionRow] = [
         {**row, "name": f"{row['topic']}-{row['partition']}"} for row in by_name[name]["partitions"]
     ]
@@ -615,7 +627,7 @@ class HistoryHandlers:
     async def history(self, query: Query, pace: Pace) -> HistoryResponse:
         """The cluster at `at`, and the events of the seconds after it."""
         now = self._wall_s()
-        at = moment(query, "at", now)
+        at = query_time(query, "at", now)
         at = round(now - 60 if at is None else at, 3)
         until = round(min(now, at + number(query, "seconds", 60, 1, MAX_PERIOD_S)), 3)
         names = list(self._snapshot.nodes)

@@ -25,7 +25,7 @@ from nebula.broker.http.console.responses.groups import (
     RestrictionsRow,
 )
 from nebula.broker.http.console.responses.topics import ConfigRow, TopicReader
-from nebula.broker.http.console.tables import BadRequest, near, table
+from nebula.broker.http.console.tables import BadRequest, suggest_name, table
 from nebula.broker.http.console.topics import config_rows
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.calls import describe_group, describe_group_now
@@ -200,7 +200,7 @@ class GroupHandlers:
             if is_silent or self._lacks_coordinator(name):
                 raise BadRequest(f"The coordinator of the group {name!r} is unavailable.", "Run `nebula doctor`.", 503)
             known = (row["group"] for _name, row in self._all())
-            raise BadRequest(f"There is no group {name!r}.", near(name, known), 404)
+            raise BadRequest(f"There is no group {name!r}.", suggest_name(name, known), 404)
         protocol = found.get("protocol", "classic")
         return {
             **found,

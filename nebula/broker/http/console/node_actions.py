@@ -8,7 +8,7 @@ from attrs import define
 
 from nebula.broker.http.console.internal_calls import TIMEOUT_MS, InternalCalls
 from nebula.broker.http.console.responses.changes import ChangedValue
-from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, near, text
+from nebula.broker.http.console.tables import ActionBody, ActionOutcome, BadRequest, suggest_name, text
 from nebula.broker.kafka.apis.configs import BROKERS, ORDER
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
@@ -37,7 +37,7 @@ class NodeRemoval:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         name = text(body, "node")
         if name not in self._snapshot.nodes:
-            raise BadRequest(f"There is no node {name!r}.", near(name, self._snapshot.nodes), 404)
+            raise BadRequest(f"There is no node {name!r}.", suggest_name(name, self._snapshot.nodes), 404)
         return name
 
     async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:

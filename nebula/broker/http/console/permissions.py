@@ -17,7 +17,7 @@ from nebula.broker.http.console.responses.access import (
     UserRow,
     UsersResponse,
 )
-from nebula.broker.http.console.tables import BadRequest, near, one, table
+from nebula.broker.http.console.tables import BadRequest, query_text, suggest_name, table
 from nebula.broker.http.source import Query
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
@@ -57,7 +57,9 @@ def operation_of(text: str) -> Operation:
     """:raises BadRequest: there is no such operation."""
     known = {words(each.name): each for each in Operation if each is not Operation.ANY}
     if text not in known:
-        raise BadRequest(f"{text!r} is not an ACL operation.", near(text, known) or f"Choose from {', '.join(known)}.")
+        raise BadRequest(
+            f"{text!r} is not an ACL operation.", suggest_name(text, known) or f"Choose from {', '.join(known)}."
+        )
     return known[text]
 
 
@@ -65,7 +67,9 @@ def resource_of(text: str, name: str) -> tuple[Resource, str]:
     """A thing by its kind and name. :raises BadRequest: there is no such kind, or it needs a name."""
     known = {words(each.name): each for each in Resource if each is not Resource.ANY}
     if text not in known:
-        raise BadRequest(f"{text!r} is not a resource type.", near(text, known) or f"Choose from {', '.join(known)}.")
+        raise BadRequest(
+            f"{text!r} is not a resource type.", suggest_name(text, known) or f"Choose from {', '.join(known)}."
+        )
     if known[text] is Resource.CLUSTER:
         return Resource.CLUSTER, CLUSTER_NAME
     if not name:
@@ -120,7 +124,7 @@ class AclHandlers:
             {**row_of(rule), "used": True if rule in used else None if since is None else False}
             async for rule in pace.through(rules, 10)
         ]
-        if one(query, "unused"):
+        if query_text(query, "unused"):
             rows = [row for row in rows if row["used"] is False]
         numbers, rows = table(rows, "right", query)
         return {**numbers, "open": not self._authorizer.enabled, "used_since": since, "rows": rows}
@@ -182,9 +186,9 @@ class AclHandlers:
 
     def may(self, query: Query) -> AccessCheckResponse:
         """Check whether a user may perform an operation, and which ACL decides that."""
-        name, host = one(query, "user"), one(query, "host")
-        principal, operation = principal_of(name), operation_of(one(query, "do", "read"))
-        resource, about = resource_of(one(query, "kind", "topic"), one(query, "name"))
+        name, host = query_text(query, "user"), query_text(query, "host")
+        principal, operation = principal_of(name), operation_of(query_text(query, "do", "read"))
+        resource, about = resource_of(query_text(query, "kind", "topic"), query_text(query, "name"))
         if not self._authorizer.enabled:
             return {
                 "allowed": True,

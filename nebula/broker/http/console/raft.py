@@ -16,7 +16,7 @@ from nebula.broker.http.console.responses.partitions import (
     ReplicaSeen,
     TopicLetters,
 )
-from nebula.broker.http.console.tables import one, page_of, table
+from nebula.broker.http.console.tables import page_of, query_text, table
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.partition_health import PartitionHealth
@@ -54,14 +54,14 @@ class RaftHandlers:
         numbers = {name: number for number, name in enumerate(snapshot.nodes)}
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
-            if name not in INTERNAL or one(query, "internal"):
+            if name not in INTERNAL or query_text(query, "internal"):
                 pairs = [letters(health, numbers) for health in snapshot.of_topic(topic)]
                 topics[name] = {"leaders": "".join(a for a, _ in pairs), "states": "".join(b for _, b in pairs)}
         return {"nodes": list(numbers), "topics": topics}
 
     def _chosen(self, query: Query) -> list[PartitionHealth]:
         """The partitions that the query selects: those of a topic, a single one, or all that are not internal."""
-        topic, partition = one(query, "topic"), one(query, "partition")
+        topic, partition = query_text(query, "topic"), query_text(query, "partition")
         health = self._snapshot.health
         if topic and partition.isdecimal():
             known = self._snapshot.state.topics.topics.get(topic)
@@ -69,7 +69,7 @@ class RaftHandlers:
                 [known.partitions[int(partition)].group] if known and int(partition) < len(known.partitions) else []
             )
             return [health[group] for group in groups if group in health]
-        internal = topic or one(query, "internal")
+        internal = topic or query_text(query, "internal")
         return [
             health
             for health in health.values()
@@ -78,10 +78,10 @@ class RaftHandlers:
 
     def rows(self, query: Query) -> RaftResponse:
         """The partitions that are asked for, with their replicas, and the links between the nodes."""
-        chosen, part = self._chosen(query), one(query, "q").lower()
+        chosen, part = self._chosen(query), query_text(query, "q").lower()
         found = [health for health in chosen if part in health.expected.name.lower()]
         found.sort(key=lambda health: (health.expected.topic or "", health.expected.partition or 0))
-        if not one(query, "sort"):  # then only the rows of the page are made
+        if not query_text(query, "sort"):  # then only the rows of the page are made
             numbers, shown = page_of(found, len(chosen), query)
             rows = [self._head(health) for health in shown]
         else:

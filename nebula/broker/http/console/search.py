@@ -17,7 +17,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.http.console.calls import find_time_range, search_records
 from nebula.broker.http.console.partition_search import PART_BYTES, RecordFilter, SearchedPiece
 from nebula.broker.http.console.responses.records import RecordRow, SearchLine
-from nebula.broker.http.console.tables import BadRequest, moment, number, one
+from nebula.broker.http.console.tables import BadRequest, number, query_text, query_time
 from nebula.broker.http.source import Query
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
@@ -97,19 +97,19 @@ class SearchRequest(NamedTuple):
 
 def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
     """Parse the parameters of a search. :raises BadRequest: one of them is invalid."""
-    since, until = (moment(query, name, now_ms / 1000) for name in ("from", "to"))
-    download = one(query, "download") not in ("", "0")  # `nebula.broker.http.downloads` gives them their form
+    since, until = (query_time(query, name, now_ms / 1000) for name in ("from", "to"))
+    download = query_text(query, "download") not in ("", "0")  # `nebula.broker.http.downloads` gives them their form
     chosen = [
         number({"partition": [text]}, "partition", 0, 0, partitions - 1) for text in query.get("partition", []) if text
     ]
-    offset = number(query, "offset", 0, 0, 1 << 62) if one(query, "offset") else None
-    order = one(query, "order", "newest")
+    offset = number(query, "offset", 0, 0, 1 << 62) if query_text(query, "offset") else None
+    order = query_text(query, "order", "newest")
     if order not in ("newest", "oldest"):
         raise BadRequest(f"order is {order!r}.", "It must be newest or oldest.")
     wanted = RecordFilter(
-        one(query, "key"),
-        one(query, "value"),
-        one(query, "header"),
+        query_text(query, "key"),
+        query_text(query, "value"),
+        query_text(query, "header"),
         int((since or 0) * 1000),
         1 << 62 if until is None else int(until * 1000),
     )
@@ -120,10 +120,10 @@ def asked(query: Query, partitions: int, now_ms: int) -> SearchRequest:
         number(
             query, "limit", MAX_DOWNLOAD_RECORDS if download else 100, 1, MAX_DOWNLOAD_RECORDS if download else 10_000
         ),
-        one(query, "live") not in ("", "0") and not download,
+        query_text(query, "live") not in ("", "0") and not download,
         download,
         offset,
-        one(query, "uncommitted") not in ("", "0") and not download,
+        query_text(query, "uncommitted") not in ("", "0") and not download,
     )
 
 

@@ -17,10 +17,10 @@ from nebula.model import NebulaError
 ROWS, MAX_PAGE_ROWS = 30, 500
 MAX_DIGITS = 100
 """Digits of a number. Python refuses to read one of thousands."""
-COMPARED = 40
+MAX_COMPARED_NAMES = 40
 """Names on either side that are compared with a misspelt one. Each takes up to a tenth of a millisecond."""
 ActionBody = Mapping[str, object]
-"""The parameters of an action, as they came: `text` and `whole` say what is wrong with one."""
+"""The parameters of an action, not yet validated. Read them with `text` and `body_integer`."""
 AnyRow = TypeVar("AnyRow")
 NamedRow = TypeVar("NamedRow", bound=Mapping[str, object])
 
@@ -40,10 +40,10 @@ def not_caught_up() -> BadRequest:
     return BadRequest("This node has not caught up with its cluster yet.", "Run `nebula doctor`.", 503)
 
 
-def near(name: str, known: Iterable[str]) -> str:
+def suggest_name(name: str, known: Iterable[str]) -> str:
     """A suggestion for a misspelt name; empty if no known name is similar."""
     names, name = list(known), name[:MAX_DIGITS]
-    if len(names) > 2 * COMPARED:  # a slip leaves the beginning or the end as it is
+    if len(names) > 2 * MAX_COMPARED_NAMES:  # a typo leaves the beginning or the end as it is
         forwards, backwards = sorted(names), sorted(each[::-1] for each in names)
         names = [*_around(forwards, name), *(each[::-1] for each in _around(backwards, name[::-1]))]
     found = difflib.get_close_matches(name, names, 1, 0.5)
@@ -51,11 +51,11 @@ def near(name: str, known: Iterable[str]) -> str:
 
 
 def _around(names: list[str], name: str) -> list[str]:
-    first = max(0, bisect_left(names, name) - COMPARED // 2)
-    return names[first : first + COMPARED]
+    first = max(0, bisect_left(names, name) - MAX_COMPARED_NAMES // 2)
+    return names[first : first + MAX_COMPARED_NAMES]
 
 
-def one(query: Query, name: str, default: str = "") -> str:
+def query_text(query: Query, name: str, default: str = "") -> str:
     """The last value of a parameter."""
     return query.get(name, [default])[-1]
 
@@ -63,20 +63,20 @@ def one(query: Query, name: str, default: str = "") -> str:
 def number(query: Query, name: str, default: int, low: int, high: int) -> int:
     """A parameter that is a whole number.
 
-    :raises BadRequest: it is none, or out of its bounds.
+    :raises BadRequest: it is not an integer, or out of its bounds.
     """
-    text = one(query, name, str(default))
+    text = query_text(query, name, str(default))
     if not text.isdecimal() or len(text) > MAX_DIGITS or not low <= int(text) <= high:
         raise BadRequest(f"{name} is {text[:MAX_DIGITS]!r}", f"It must be an integer from {low} to {high:,}.")
     return int(text)
 
 
-def moment(query: Query, name: str, now: float) -> float | None:
+def query_time(query: Query, name: str, now: float) -> float | None:
     """A parameter that is a time in seconds since 1970, or before `now` if it is negative; None if it is missing.
 
     :raises BadRequest: it is neither.
     """
-    text = one(query, name)
+    text = query_text(query, name)
     try:
         seconds = float(text) if text else None
     except ValueError:
@@ -95,12 +95,12 @@ def table(
 
     Without `sort` they are sorted by the key `by`, or stay in their order if that is empty.
 
-    :raises BadRequest: there is no such key to sort by, or a number is none.
+    :raises BadRequest: there is no such key to sort by, or `rows` or `page` is invalid.
     """
     everything = list(rows)
-    part = one(query, "q").lower()
+    part = query_text(query, "q").lower()
     found = [row for row in everything if part in str(row[key]).lower()]
-    found = _sorted(found, one(query, "sort", key if by is None else by))
+    found = _sorted(found, query_text(query, "sort", key if by is None else by))
     return page_of(found, len(everything), query)
 
 
@@ -139,15 +139,15 @@ def patch(old: object, new: object) -> object:
 
 
 def text(body: ActionBody, name: str) -> str:
-    """A parameter that is a text. :raises BadRequest: it is none."""
+    """A parameter that is a string. :raises BadRequest: it is missing, or has another type."""
     found = body.get(name)
     if not isinstance(found, str):
         raise BadRequest(f"{name} is {found!r}.", "It must be a string.")
     return found
 
 
-def whole(body: ActionBody, name: str, default: int, limit: int = 1 << 63) -> int:
-    """A parameter that is a whole number. :raises BadRequest: it is none, or too large."""
+def body_integer(body: ActionBody, name: str, default: int, limit: int = 1 << 63) -> int:
+    """A parameter that is a whole number. :raises BadRequest: it is not an integer, or too large."""
     found = body.get(name)
     if found is None:
         return default

@@ -12,7 +12,7 @@ from nebula.broker.http.console.merged_events import Bundle, bundled
 from nebula.broker.http.console.responses.cluster import (
     TimelineResponse,
 )
-from nebula.broker.http.console.tables import BadRequest, moment, one
+from nebula.broker.http.console.tables import BadRequest, query_text, query_time
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.partition_health import partitions_in_words
 from nebula.broker.monitoring.types import Event
@@ -51,7 +51,7 @@ def timeline(events: Iterable[Event], query: Query) -> TimelineResponse:
     """
     known = list(events)
     bundles = bundled(known)
-    said = moment(query, "ts", 0.0), one(query, "node")
+    said = query_time(query, "ts", 0.0), query_text(query, "node")
     found = next((row for row in bundles.rows if (row.began, row.node) == said), None)
     if found is None:
         raise BadRequest(

@@ -13,7 +13,7 @@ from nebula.broker.http.console.responses.topics import (
     TopicRow,
     TopicsResponse,
 )
-from nebula.broker.http.console.tables import BadRequest, near, one, page_of, table
+from nebula.broker.http.console.tables import BadRequest, page_of, query_text, suggest_name, table
 from nebula.broker.http.source import Query
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.monitoring.node_snapshot import per_s
@@ -49,11 +49,11 @@ class TopicHandlers:
 
     async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsResponse:
         """The list. `seen`: may the reader know of this topic?"""
-        internal, part, readers = one(query, "internal"), one(query, "q").lower(), await self._readers()
+        internal, part, readers = query_text(query, "internal"), query_text(query, "q").lower(), await self._readers()
         everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
         topics = {name: topic async for name, topic in everything if (internal or not topic.is_internal) and seen(name)}
         names = sorted(name for name in topics if part in name.lower())
-        if one(query, "sort", "topic") == "topic":  # then only the rows of the page are made
+        if query_text(query, "sort", "topic") == "topic":  # then only the rows of the page are made
             numbers, names = page_of(names, len(topics), query)
             return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
         made = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
@@ -128,7 +128,7 @@ def existing_topic(name: str, snapshot: ClusterSnapshot) -> Topic:
 
 def no_topic(name: str, snapshot: ClusterSnapshot) -> BadRequest:
     """The error for a topic that does not exist."""
-    return BadRequest(f"There is no topic {name!r}.", near(name, snapshot.state.topics.topics), 404)
+    return BadRequest(f"There is no topic {name!r}.", suggest_name(name, snapshot.state.topics.topics), 404)
 
 
 def config_rows(

@@ -33,24 +33,24 @@ class GroupApi:
     async def join_group(self, body: bodies.JoinGroupRequest, version: int, caller: Caller) -> bodies.JoinGroupResponse:
         """Handle JoinGroup. The response waits until the rebalance is over."""
         session = body["session_timeout_ms"]
-        ask = JoinRequest(
-            body["member_id"],
-            body.get("group_instance_id"),
-            caller.client_id or "",
-            caller.host,
-            session,
-            body["rebalance_timeout_ms"] if version >= 1 else session,
-            body["protocol_type"],
-            tuple((row["name"], bytes(row["metadata"])) for row in body["protocols"]),
-            version >= 4,
-            body.get("reason") or "",
-            version >= 9,
-            caller.connection,
+        request = JoinRequest(
+            member_id=body["member_id"],
+            instance_id=body.get("group_instance_id"),
+            client_id=caller.client_id or "",
+            client_host=caller.host,
+            session_ms=session,
+            rebalance_ms=body["rebalance_timeout_ms"] if version >= 1 else session,
+            protocol_type=body["protocol_type"],
+            protocols=tuple((row["name"], bytes(row["metadata"])) for row in body["protocols"]),
+            require_id=version >= 4,
+            reason=body.get("reason") or "",
+            can_skip=version >= 9,
+            line=caller.connection,
         )
         try:
-            joined = await self._join(body["group_id"], ask)
+            joined = await self._join(body["group_id"], request)
         except GroupError as refused:
-            member_id = ask.member_id if refused.member_id is None else refused.member_id
+            member_id = request.member_id if refused.member_id is None else refused.member_id
             return {
                 "error_code": code_of(refused),
                 "generation_id": -1,
@@ -72,14 +72,14 @@ class GroupApi:
             "members": [{"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members],
         }
 
-    def _join(self, name: str, ask: JoinRequest) -> Deferred[JoinResult]:
+    def _join(self, name: str, request: JoinRequest) -> Deferred[JoinResult]:
         shard, now = self.groups.shard(name), self.groups.now()
         found = shard.groups.get(name)
         if isinstance(found, ConsumerGroup) and found.live:
-            shard.settings.check_session(ask.session_ms)
-            return deferred_reply(partial(join_classic, found, ask, self.groups.new_id(), now))
+            shard.settings.check_session(request.session_ms)
+            return deferred_reply(partial(join_classic, found, request, self.groups.new_id(), now))
         group = shard.group(name)
-        joined = deferred_reply(partial(group.join, ask, now))
+        joined = deferred_reply(partial(group.join, request, now))
         shard.tidy(group)
         return joined
 
@@ -91,7 +91,7 @@ class GroupApi:
             self.groups.shard(body["group_id"])  # NOT_COORDINATOR takes precedence
             if version >= 5 and None in protocol:
                 raise GroupError(errors.INCONSISTENT_GROUP_PROTOCOL)
-            group = self._known(body["group_id"])
+            group = self._require_group(body["group_id"])
             if isinstance(group, ConsumerGroup):
                 synced = await deferred_reply(partial(sync_classic, group, *member, protocol, now))
             else:
@@ -109,7 +109,7 @@ class GroupApi:
     def heartbeat(self, body: bodies.HeartbeatRequest, version: int, caller: Caller) -> bodies.HeartbeatResponse:
         beat = body["member_id"], body.get("group_instance_id"), body["generation_id"], self.groups.now()
         try:
-            group = self._known(body["group_id"])
+            group = self._require_group(body["group_id"])
             if isinstance(group, ConsumerGroup):
                 heartbeat_classic(group, *beat)
             else:
@@ -123,7 +123,7 @@ class GroupApi:
                 return {"error_code": code_of(refused)}
         return {"error_code": 0}
 
-    def _known(self, name: str) -> Group | ConsumerGroup:
+    def _require_group(self, name: str) -> Group | ConsumerGroup:
         """A group that may have members of the classic protocol. :raises GroupError: there is none here."""
         group = self.groups.shard(name).groups.get(name)
         if not isinstance(group, Group | ConsumerGroup):
@@ -151,7 +151,7 @@ class GroupApi:
     def _leave(self, name: str, row: bodies.LeaveGroupRequestMembers) -> int:
         """The error code of one member's row."""
         try:
-            group = self._known(name)
+            group = self._require_group(name)
             if isinstance(group, ConsumerGroup):
                 leave_classic(group, row["member_id"], row.get("group_instance_id"))
             else:

@@ -15,7 +15,7 @@ from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.http.console.merged_events import SETTLED_PER_TURN, MergedEvents
 from nebula.broker.http.console.search import Search, asked
-from nebula.broker.http.console.tables import near
+from nebula.broker.http.console.tables import suggest_name
 from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.broker.monitoring.metrics import SAMPLE_COST_US, MetricsSnapshot
 from nebula.broker.monitoring.node_report import SPARE_TOMBSTONES, VersionedRows
@@ -107,9 +107,9 @@ class GrowthTests(SynchronousTestCase):
 
     def test_a_misspelt_name(self) -> None:
         """If this failed, one slip would stop a node with ten thousand topics for a second, or get no hint."""
-        self.assertLess(growth(lambda size: partial(near, "ordres-00042", names(size)), 200), CONSTANT)
+        self.assertLess(growth(lambda size: partial(suggest_name, "ordres-00042", names(size)), 200), CONSTANT)
         self.assertEqual(
-            [near(slip, names(2000)) for slip in ("ordres-01042", "orders-01042x")],
+            [suggest_name(slip, names(2000)) for slip in ("ordres-01042", "orders-01042x")],
             ["Did you mean 'orders-01042'?"] * 2,
         )
 

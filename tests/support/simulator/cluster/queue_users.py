@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError
 from nebula.testing.history.tasks import RecordedTasks
-from nebula.testing.storm.queue_users import GROUP, TOPIC, GivesUp, finish, shift
+from nebula.testing.storm.queue_users import GROUP, TOPIC, GivesUp, finish, work_on_tasks
 from tests.support.simulator.cluster.users import User
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class Worker(User):
         while self._goes_on():
             try:
                 async with await self.client.consume(TOPIC, group=GROUP, protocol="share", timeout=5.0) as records:
-                    await shift(records, self._tasks, self._goes_on, self._gives_up)
+                    await work_on_tasks(records, self._tasks, self._goes_on, self._gives_up)
             except (ClientError, GivesUp) as error:
                 self.cluster.note(f"{self.name} leaves the queue: {type(error).__name__}")
             await self.pause(self.rng.uniform(0.05, 0.5))

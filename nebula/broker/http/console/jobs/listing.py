@@ -18,7 +18,7 @@ from nebula.broker.http.console.calls import JobPart, JobQuery, read_jobs
 from nebula.broker.http.console.internal_calls import InternalCalls
 from nebula.broker.http.console.responses.groups import GroupFailures, GroupResponse, JobError
 from nebula.broker.http.console.responses.jobs import JobRow, JobsResponse, JobTotals
-from nebula.broker.http.console.tables import MAX_PAGE_ROWS, ROWS, BadRequest, number, one
+from nebula.broker.http.console.tables import MAX_PAGE_ROWS, ROWS, BadRequest, number, query_text
 from nebula.broker.http.source import Query
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import Caller
@@ -170,20 +170,20 @@ class JobLister:
 
 
 def _job_query(group: str, parameters: Query) -> JobQuery:
-    job = one(parameters, "job")
-    form: Literal["raw", "decoded"] = "raw" if one(parameters, "raw") == "1" else "decoded"
-    jobs = parse_selection([job] if job else None, one(parameters, "error") or None)
+    job = query_text(parameters, "job")
+    form: Literal["raw", "decoded"] = "raw" if query_text(parameters, "raw") == "1" else "decoded"
+    jobs = parse_selection([job] if job else None, query_text(parameters, "error") or None)
     return JobQuery(group, jobs, form if job else "short")
 
 
 def _states(parameters: Query) -> tuple[str, ...]:
-    if (state := one(parameters, "state")) and state not in LISTED_STATES:
+    if (state := query_text(parameters, "state")) and state not in LISTED_STATES:
         raise BadRequest(f"state is {state!r:.100}.", f"Choose from {', '.join(LISTED_STATES)}.")
     return (state,) if state else LISTED_STATES
 
 
 def _parse_cursor(parameters: Query) -> tuple[PartKey, int]:
-    if not (cursor := one(parameters, "cursor")):
+    if not (cursor := query_text(parameters, "cursor")):
         return PartKey(0, "", 0), 0
     if (found := _CURSOR.fullmatch(cursor)) is None:
         raise BadRequest(f"cursor is {cursor!r:.100}.", "It must be the cursor that the previous page has named.")
