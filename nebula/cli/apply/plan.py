@@ -296,7 +296,8 @@ def _is_safe_between(before: Configs, between: Configs, after: Configs) -> bool:
 
 def _topic_counts(name: str, declared: DeclaredTopic, topic: ExistingTopic) -> Iterator[ClusterChange]:
     partitions, factors = len(topic.replicas), sorted(set(topic.replicas))
-    if declared.partitions is not None and declared.partitions != partitions:
+    has_grown = bool(topic.configs.get(GROUP_CONFIG)) and (declared.partitions or 0) < partitions  # by its coordinator
+    if declared.partitions is not None and declared.partitions != partitions and not has_grown:
         path, detail = ("topics", name, "partitions"), f"partitions {partitions} -> {declared.partitions}"
         if declared.partitions < partitions:
             raise Mistake(path, f"The topic has {partitions} partitions, and their number cannot be lowered")

@@ -1,5 +1,7 @@
 """The plan of `nebula apply`: its changes, removals and marks, and their order."""
 
+from dataclasses import replace
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.apply.current import CurrentState, ExistingTopic
@@ -61,6 +63,14 @@ class PruningTests(SynchronousTestCase):
         ):
             self.assertEqual([each.value for each in changes(text, state, prune=True)], expected)
         self.assertEqual(plan_changes(declare("[groups.g]"), state, prune=False).notes, [])
+
+    def test_a_retry_topic_that_has_grown(self):
+        """If this failed, a file that was written for 0.6.0 would be refused once the nodes manage its retry topic."""
+        state = cluster({}, {"retry.g": {"nebula.retries.group": "g", "nebula.retries.topics": "a,b"}})
+        state.topics["retry.g"] = replace(state.topics["retry.g"], replicas=[1, 1])
+        for partitions, expected in ((1, []), (3, [3])):
+            found = changes(f'[topics."retry.g"]\npartitions = {partitions}', state, prune=True)
+            self.assertEqual([each.value for each in found], expected)
 
     def test_a_pause_stays_unless_the_file_names_it(self):
         """If this failed, a deployment would resume a queue that an operator or a handler has paused."""
