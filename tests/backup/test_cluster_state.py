@@ -30,6 +30,7 @@ from nebula.errors.client import (
 )
 from nebula.levels import BACKUP_TIME
 from nebula.model import TopicPartition
+from nebula.records.retries import RetryOwner
 from nebula.records.schedule_history import TargetCopy
 from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
 from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED
@@ -334,6 +335,26 @@ class MirrorTests(MemoryCase):
             ]
         )
         self.assertEqual(self.is_independent(), (True, True))
+
+    def back_up_retries(self):
+        """Back up a mirrored queue of "t", whose retry topic the mirror's pattern does not match."""
+        self.old.create_topic("retry.q", configs={MIRROR: "east/", **RetryOwner("q", ("t",)).configs()})
+        self.old.create_topic("__schedules.retry.q", configs={MIRROR: "east/", **COMPACTED})
+        self.old.begin_share("q", {T0: 1, TopicPartition("retry.q", 0): 0}, {})
+        self.back_up()
+
+    def test_retries_wait_for_their_mirror(self):
+        """If this failed, a restored standby would deliver retries, and its mirror could not adopt their topic."""
+        self.back_up_retries()
+        self.restore(notes=["may not be exact"])
+        self.assertIn(UNRECONCILED, self.new.own_configs("__schedules.retry.q"))
+
+    def test_retries_without_their_mirror(self):
+        """If this failed, the restored retries would never be delivered."""
+        self.back_up_retries()
+        before(self.new, "order", InvalidRequest("no source"))
+        self.restore(notes=["may not be exact", "mirror east is not restored", "part of a transaction"])
+        self.assertNotIn(UNRECONCILED, self.new.own_configs("__schedules.retry.q"))
 
     def test_topics_that_were_not_mirrored(self):
         """If this failed, a cluster's own topics would count as mirrors because of their names."""

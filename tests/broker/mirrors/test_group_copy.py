@@ -17,6 +17,7 @@ from nebula.cluster.shares.records import ShareKey, pack_spans
 from nebula.errors.client import NotAuthorised, TimedOut
 from nebula.levels import FIFTH, SIXTH
 from nebula.model import NotLeading, TopicPartition
+from nebula.records.retries import RetryOwner
 from nebula.wire import errors
 from tests.broker.mirrors.manual_mirror import ORDERS, ManualMirrorCase
 
@@ -376,6 +377,21 @@ class QueueTests(GroupCase):
             self.next_round()
             self.assertEqual(self.position(), (start - 1,))
         self.assertIn("queues wait for retries that are not copied yet: jobs", str(self.status()["obstacles"]))
+
+    def test_readoption_includes_the_retries(self):
+        """If this failed, a queue would get no positions after a drill, unless --topics named its retry topic."""
+        schedules = self.source.create("__schedules.retry.jobs", **SCHEDULE_CONFIGS)
+        self.begin_retries()
+        self.source.topics["retry.jobs"].configs |= RetryOwner("jobs", ("orders",)).configs()
+        self.next_round()
+        self.assertTrue(self.promote())
+        schedules.publish("job=x")
+        self.set_at_source(1)
+        self.follow(groups=".*", topics="orders", readopt=True)
+        self.next_round()
+        self.next_round()
+        self.assert_obstacles()
+        self.assertEqual((self.records("__schedules.retry.jobs"), self.position()), ({0: "job=x"}, (1,)))
 
     def test_waiting_retries_that_cannot_be_mirrored(self):
         """If this failed, a promotion would report success, and the jobs that wait for a retry would never run."""
