@@ -262,6 +262,37 @@ class PermissionTests(WorkerCase):
         self.assertEqual(resend("0"), {"retry.g": 1})
         self.assertRaises(NotAuthorised, resend, "1")
 
+    def retries_after_a_job(self):
+        """Let a job of bob's worker fail once, and return the number of records in the retry topic."""
+        self.admin.publish("in", None, "v")
+        handle = Mock(side_effect=[Retry(0.01), None])
+        end = self.start(self.broker.client(user="bob", password="password of bob"), handle, retry_for=3600)
+        eventually("the job has finished", lambda: handle.call_count == 2)
+        end()
+        return len(list(self.admin.consume("retry.g", until_end=True)))
+
+    def test_a_group_with_a_hidden_topic(self):
+        """If this failed, a worker would store retries that it cannot read once the other topic's workers run,
+        or the ACLs that 0.6.0 required would not suffice, whoever creates the retry topic."""
+        admin = self.admin
+        admin.publish("in", None, "v")
+        admin.create_topic("hidden", 1)
+        stop = threading.Event()
+        admin.run(lambda _job: stop.set(), ["in", "hidden"], stop=stop, **QUEUE)
+        self.assertEqual(self.retries_after_a_job(), 0)
+        admin.add_acls([Acl("User:bob", each, "topic", "retry.g") for each in ("create", "read", "write")])
+        admin.delete_topic("retry.g")
+        self.assertEqual(self.retries_after_a_job(), 1)
+        admin.delete_topic("retry.g")
+        admin.create_topic("retry.g", 1)
+        self.assertEqual(self.retries_after_a_job(), 1)
+
+    def test_an_empty_topic_of_another_user(self):
+        """If this failed, the name of a group would give its workers access to someone else's topic."""
+        self.admin.create_topic("retry.g", 1)
+        self.admin.add_acls([Acl("User:bob", "read", "topic", "retry.g")])
+        self.assertEqual(self.retries_after_a_job(), 0)
+
     def test_losing_the_retry_topic(self):
         """If this failed, a worker would stop when its retry topic is deleted, or gets the jobs of a hidden topic."""
         admin, done = self.admin, []

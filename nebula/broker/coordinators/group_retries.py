@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
+from nebula.cluster.access.acls import Operation
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.share import ShareGroup
 from nebula.records.job_selection import JobRange
@@ -37,9 +38,9 @@ class GroupRetries:
             raise GroupError(errors.COORDINATOR_LOAD_IN_PROGRESS, f"Group {group} is being reset or deleted.")
 
     async def set_up(
-        self, group: ShareGroup, topics: Sequence[str], creates: bool, may_read: Callable[[], bool]
+        self, group: ShareGroup, topics: Sequence[str], creates: bool, may: Callable[[Operation], bool]
     ) -> RetryTopicStatus:
-        """Find or create the retry topic for a worker of these topics."""
+        """Find or create the retry topic for a worker of these topics. `may` checks its permissions on that topic."""
         return RetryTopicStatus.UNMANAGED
 
     async def scheduled(self, group: str) -> int:

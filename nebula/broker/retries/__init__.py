@@ -4,7 +4,8 @@ Rules:
 
 1. A topic holds a group's retries only if its configs say so (`TopicManager.retries_of`). Nothing else is discarded,
    or hidden from patterns.
-2. An existing topic gets those configs only if workers of 0.6.0 have made it, and it begins with nothing but retries.
+2. An existing topic gets those configs only if it has no record of a user. Either workers of 0.6.0 have used it, and it
+   begins with nothing but retries; or it has never had a record, and a worker that may read and write it needs it.
 3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
 4. Retries are discarded after the group's new position is stored, so an interrupted reset loses no job.
 

@@ -45,14 +45,37 @@ class RetryOwnership:
         self._empty_until: dict[GroupID, Offset] = {}
         """The offset before which each examined partition has no record that tells."""
 
-    async def create(self, group: str, topics: Collection[str]) -> None:
-        """Create a retry topic, with space for the largest record of `topics` and its new headers."""
-        known = (self._cluster.state.topics.topics[name].configs for name in topics)
+    def _job_topics(self, group: ShareGroup) -> set[str]:
+        """All topics that the group reads. A retry topic lists them from its start, or a worker that may read only
+        some would store retries, and lose access to them when the other workers subscribe."""
+        names = {each.name for each in group.initialized.values() if self._cluster.topic(each.name)}
+        return names - {retry_topic(group.name)}
+
+    async def create(self, group: ShareGroup, joining: Collection[str]) -> None:
+        """Create a retry topic, with space for the largest job and its new headers."""
+        name, topics = retry_topic(group.name), (*joining, *sorted(self._job_topics(group).difference(joining)))
+        known = (self._cluster.state.topics.topics[each].configs for each in topics)
         size = max(int(effective_config(configs, "max.message.bytes")) for configs in known) + LETTER_BYTES
-        configs = RetryOwner(group, tuple(topics)).configs() | {"max.message.bytes": str(min(size, MAX_BATCH))}
+        configs = RetryOwner(group.name, topics).configs() | {"max.message.bytes": str(min(size, MAX_BATCH))}
         with suppress(TopicNameTaken):
-            await self._creation.create(self._creation.plan(retry_topic(group), 1, configs=configs))
-        await self._wait_until_applied(lambda: self._cluster.topic(retry_topic(group)) is not None)
+            await self._creation.create(self._creation.plan(name, 1, configs=configs))
+        await self._wait_until_applied(lambda: self._cluster.topic(name) is not None)
+
+    async def adopt_unused(self, group: ShareGroup) -> None:
+        """Give the group the topic of its name, if that was created in advance (rule 2)."""
+        name = retry_topic(group.name)
+        topic, schedules = self._cluster.topic(name), self._cluster.state.topics.schedules_of(name)
+        if topic is None or topic.retries is not None or is_closed(topic):
+            return
+        if "compact" in effective_config(topic.configs, "cleanup.policy"):  # it would lose retries with equal keys
+            return
+        if not any(await self._ends(topic)) and not (schedules and any(await self._ends(schedules))):
+            await self._name_owner(topic, group.name, self._job_topics(group))
+
+    async def _ends(self, topic: Topic) -> tuple[Offset, ...]:
+        ask = self._cluster.ask_leader
+        scans = [await ask(each.group, scan_retries, each.group, MAX_OFFSET, None) for each in topic.partitions]
+        return tuple(each.end for each in scans)
 
     async def _wait_until_applied(self, is_applied: Callable[[], bool]) -> None:
         """A command has its result once the controller's leader has applied it, which this node may not have yet."""
@@ -69,7 +92,7 @@ class RetryOwnership:
         topic, schedules = self._cluster.topic(name), self._cluster.state.topics.schedules_of(name)
         if topic is None or is_closed(topic):
             return
-        read = {each.name for each in group.initialized.values() if self._cluster.topic(each.name)} - {name}
+        read = self._job_topics(group)
         owner = self._cluster.state.topics.retry_owner(name)
         if owner is not None and owner.group == group.name and not owner.topics and read:
             await self._name_owner(topic, group.name, read)  # an operator has named only the group
@@ -129,9 +152,7 @@ class RetryOwnership:
 
     async def skip_records(self, topic: Topic) -> None:
         """Let a later group of the same name begin after the present records of a retry topic."""
-        ask = self._cluster.ask_leader
-        scans = [await ask(each.group, scan_retries, each.group, MAX_OFFSET, None) for each in topic.partitions]
-        starts = tuple(each.end for each in scans)
+        starts = await self._ends(topic)
 
         def is_applied() -> bool:
             owner = self._cluster.state.topics.retry_owner(topic.name)

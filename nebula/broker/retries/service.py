@@ -27,6 +27,7 @@ from nebula.broker.schedules.calls import get_schedule_status
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction
 from nebula.broker.services.service import NodeService
+from nebula.cluster.access.acls import Operation
 from nebula.cluster.configs import BadConfig
 from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition
@@ -91,7 +92,7 @@ class RetryTopics(NodeService, GroupRetries):
             self._is_checking = False
 
     async def set_up(
-        self, group: ShareGroup, topics: Sequence[str], creates: bool, may_read: Callable[[], bool]
+        self, group: ShareGroup, topics: Sequence[str], creates: bool, may: Callable[[Operation], bool]
     ) -> RetryTopicStatus:
         cluster, name = self._cluster, retry_topic(group.name)
         with _as_group_error(group.name):
@@ -99,13 +100,15 @@ class RetryTopics(NodeService, GroupRetries):
                 # A mirror or a restore that is filling a topic may bring the retry topic too.
                 if not creates or all(cluster.state.topics.topics[each].copies_offsets for each in topics):
                     return RetryTopicStatus.MISSING
-                await self._ownership.create(group.name, topics)
+                await self._ownership.create(group, topics)
             await self._ownership.adopt(group, is_wanted=name not in topics)
+            if creates and name not in topics and may(Operation.READ) and may(Operation.WRITE):
+                await self._ownership.adopt_unused(group)
             topic = cluster.state.topics.retries_of(group.name)
             if topic is None:
                 is_used = (name, 0) in group.partitions and cluster.state.topics.schedules_of(name) is not None
-                return RetryTopicStatus.MIXED if is_used and may_read() else RetryTopicStatus.FOREIGN
-            if not may_read():
+                return RetryTopicStatus.MIXED if is_used and may(Operation.READ) else RetryTopicStatus.FOREIGN
+            if not may(Operation.READ):
                 return RetryTopicStatus.DENIED
             await self._ownership.follow(group, topics)
             return RetryTopicStatus.READY

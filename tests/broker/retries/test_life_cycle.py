@@ -1,10 +1,14 @@
 """A queue's retries follow its lag, its resets and its deletion. Real workers and a real node, in simulated time."""
 
 from datetime import timedelta
+from functools import partial
+from unittest.mock import patch
 
 from nebula.client import Retry
+from nebula.client.core.connections.apis import HIGHEST
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
+from tests.support.apis import Api
 from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
 
 TIER = "quick"
@@ -93,6 +97,18 @@ class ResetTests(RetryCase):
         self.seen.clear()
         self.assertEqual((self.reset(1), self.remaining()), (0, [1, 2, 3]))
 
+    def test_deleting_the_offsets_of_one_topic(self):
+        """If this failed, the topic's jobs would run both afresh and as retries, or another topic's would be lost."""
+        self.postpone(3, 9, topic=REPORTS)
+        self.postpone(2, 8)
+        self.cluster.run_for(1.5)
+        api, body = Api.DeleteShareGroupOffsets, {"group_id": MAILS, "topics": [{"topic_name": MAILS}]}
+        self.enterContext(patch.dict(HIGHEST, {api: 0}))  # only Kafka's clients have this call
+        self.do(self.admin._ask(partial(self.admin._core.groups._ask, MAILS, api, body, lambda it: it), None))
+        self.assertEqual((self.cluster.waiting(MAILS), self.lag()), (1, 2))
+        self.assertEqual(self.remaining([MAILS, REPORTS]), [0, 0, 1, 1])
+        self.assertEqual({(job.topic, job.redelivered) for job in self.seen}, {(MAILS, False), (REPORTS, True)})
+
     def test_deleting_the_group(self):
         """If this failed, a later group of that name would get old retries, whether they were due or not,
         or a script that then deletes the retry topic would fail."""
@@ -120,6 +136,35 @@ class OwnershipTests(RetryCase):
         self.do(self.admin.delete_group(MAILS))
         self.assertEqual([each.value for each in self.do(self.read(RETRIES))], [b"mine"])
 
+    def test_a_topic_that_was_created_in_advance(self):
+        """If this failed, an operator who creates all topics, as was possible with 0.6.0, would have to change one."""
+        self.do(self.admin.create_topic(RETRIES, 2))
+        self.postpone(3)
+        self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), ((MAILS, MAILS), 1))
+        self.assertEqual(self.remaining(), [0])
+
+    def assert_not_used(self):
+        self.postpone(60)
+        self.assertEqual(self.owner(), ("", ""))
+        self.assertEqual([row.topic for row in self.do(self.admin.group_lag(MAILS))], [MAILS])
+
+    def test_a_users_topic_without_schedules(self):
+        """If this failed, a topic would count as unused because its first partition is empty."""
+        self.do(self.admin.create_topic(RETRIES, 2))
+        self.do(self.admin.publish(RETRIES, None, "mine", partition=1))
+        self.assert_not_used()
+
+    def test_a_users_topic_with_only_a_schedule(self):
+        """If this failed, workers would run a user's record when it is due."""
+        self.do(self.admin.create_topic(RETRIES, 1))
+        self.do(self.admin.publish(RETRIES, None, "mine", at=timedelta(hours=1)))
+        self.assert_not_used()
+
+    def test_an_empty_compacted_topic(self):
+        """If this failed, compaction would delete the retries of jobs with equal keys."""
+        self.do(self.admin.create_topic(RETRIES, 1, configs={"cleanup.policy": "compact"}))
+        self.assert_not_used()
+
     def test_an_operator_hands_a_topic_over(self):
         """If this failed, the advice of the worker's warning would not work."""
         self.do(self.admin.create_topic(RETRIES, 1, configs={GROUP_CONFIG: MAILS}))
@@ -127,15 +172,19 @@ class OwnershipTests(RetryCase):
         self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), ((MAILS, MAILS), 1))
 
     def test_a_users_topic_that_released_workers_have_used(self):
-        """If this failed, the topic would be taken over, or the retries in it would never run."""
+        """If this failed, the topic would be taken over, its retries would never run, or new ones be refused."""
         released = self.as_released_workers()
         self.do(self.admin.create_topic(RETRIES, 1))
         self.do(self.admin.publish(RETRIES, None, "mine", at=timedelta(seconds=3600)))
         self.postpone(3)
         released.restore()
-        Program(self.cluster, self.note)
+        worker = Program(self.cluster, self.note)
         self.wait_for(1, 5.0)
-        self.assertEqual(self.owner(), ("", ""))
+        worker.deploy()
+        self.cluster.run_for(1.0)
+        self.seen.clear()
+        self.postpone(60)
+        self.assertEqual((self.owner(), self.cluster.waiting(MAILS)), (("", ""), 2))
 
     def test_workers_get_the_retries_of_their_own_topics(self):
         """If this failed, an idle worker would keep taking the retries of a busy one."""

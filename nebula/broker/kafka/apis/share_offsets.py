@@ -193,8 +193,8 @@ class ShareOffsetApi:
         topics = sorted({row["topic_name"] for row in body["topics"] if self.cluster.topic(row["topic_name"])})
         if any(row["topic_name"] == retry_topic(name) for row in body["topics"]):
             topics.append(retry_topic(name))
-        may_read = partial(self.authorizer.may, caller, Operation.READ, Resource.TOPIC, retry_topic(name))
-        return await self.groups.retries.set_up(group, topics, creates, may_read)
+        may = partial(self.authorizer.may, caller, resource=Resource.TOPIC, name=retry_topic(name))
+        return await self.groups.retries.set_up(group, topics, creates, may)
 
     def _changing_retries(self, name: str) -> AbstractContextManager[None]:
         return self.groups.retries.changing(name) if self.cluster.topic(retry_topic(name)) else nullcontext()

@@ -143,6 +143,8 @@ class RetryTopic:
         match await self._status(CREATE_TOPIC, deadline):
             case RetryTopicStatus.MISSING:
                 raise NoSuchTopic(f"no topic of group {self._group!r} is open yet")
+            case RetryTopicStatus.MIXED if self.name not in self._topics:
+                pass  # the group's workers already use it, under its own ACLs
             case RetryTopicStatus.FOREIGN | RetryTopicStatus.MIXED:
                 raise TopicExists(FOREIGN_TOPIC.format(config=f"{GROUP_CONFIG}={quote(self._group)}"))
             case RetryTopicStatus.DENIED:
