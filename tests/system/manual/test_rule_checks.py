@@ -42,7 +42,7 @@ CHECKS = {
     "call rule 1": "broker.network.call_order:CallOrder.unwrap",
     "call rule 2": "broker.coordinators.transaction_markers:MarkerWriter.write_in_term",
     "call rule 3": "broker.network.peers:Peers.greet_again",
-    "transaction rule 1": "cluster.transactions.transitions:_may_go_on",
+    "transaction rule 1": "cluster.transactions.transitions:_may_continue",
     "tier rule 1": "broker.tiers.partition:TieredPartition._upload",
     "tier rule 3": "broker.tiers.partition:TieredPartition.release_local",
     "tier rule 4": "broker.tiers.partition:TieredPartition._delete",
