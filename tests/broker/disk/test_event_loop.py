@@ -43,6 +43,7 @@ SMALL_AND_RARE = {
     "ReplicaFiles.open": "the mark of a returning replica is cleared",
     "Replicas.give_up": "a corrupt replica is closed",
     "Descriptors._park_one": "the process has no descriptors left",
+    "Space._release": "a full disk needs the ballast's space at once, for the next ballot",
     "Space.hold": "the ballast returns after a full disk",
 }
 BOUNDED_CALLS = {
