@@ -21,7 +21,7 @@ COMMANDS = {
         "nebula.cli.commands.topic:topic",
         "Create, list, change and delete topics; produce and consume records.",
     ),
-    "group": ("nebula.cli.commands.groups:group", "List, reset and delete consumer groups and queues; show their lag."),
+    "group": ("nebula.cli.commands.groups:group", "Manage consumer groups and queues: lag, resets, pauses, limits."),
     "job": ("nebula.cli.commands.jobs:job", "List and steer a queue's jobs, retries and dead letters."),
     "schema": ("nebula.cli.commands.schemas:schema", "Register, check and list schemas."),
     "sql": ("nebula.cli.commands.sql:sql", "Query topics with SQL; export to Parquet or CSV."),

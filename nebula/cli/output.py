@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from nebula.errors.words import format_count as format_count
+from nebula.errors.words import printable as printable
 from nebula.platforms import restrict_to_owner
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -86,12 +87,6 @@ def cell(value: Any) -> str:
     if isinstance(value, Mapping):
         return " ".join(f"{name}={cell(each)}" for name, each in value.items())
     return printable(value)
-
-
-def printable(value: Any) -> str:
-    """Text without control characters: what a record holds must not steer the terminal."""
-    text = value.decode("utf-8", "backslashreplace") if isinstance(value, bytes) else str(value)
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 
 def _plain(value: Any) -> Any:

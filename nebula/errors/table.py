@@ -51,7 +51,7 @@ NEB-1101 TopicRefused
   do: Read the reason in the message. `nebula topic describe TOPIC` shows the topic's current state.
 NEB-1102 InvalidConfig kafka 40
   what: A config is unknown, or its value is invalid.
-  do: Correct the config that the message names. `nebula config topic` lists all topic configs and their valid values.
+  do: Correct the config that the message names. `nebula config topic` lists all topic configs and their valid values, and `nebula group describe GROUP -c` a group's configs.
 NEB-1103 InvalidTopic kafka 17
   what: The topic name is invalid.
   do: Choose a name of 1 to 249 letters, digits, '.', '_' or '-', other than '.' and '..'.

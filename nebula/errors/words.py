@@ -10,6 +10,14 @@ def format_count(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
+def printable(value: object) -> str:
+    """Text without control characters: what a record holds must not steer the terminal."""
+    text = value.decode("utf-8", "backslashreplace") if isinstance(value, bytes) else str(value)
+    if text.isprintable():
+        return text
+    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+
+
 def join_names(names: Sequence[str]) -> str:
     """n1; n1 and n2; n1, n2 and n3."""
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))

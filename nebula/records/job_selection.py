@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
+from nebula.errors.words import printable
 from nebula.model import Offset
 
 ListedState = Literal["running", "retrying", "dead", "ready"]
@@ -55,9 +56,19 @@ def has_digits(text: str) -> bool:
 
 
 def matches_error(wanted: str, error: str) -> bool:
-    """Whether an error contains a filter's text. In a filter without digits, `#` stands for any number."""
+    """Whether an error contains a filter's text. In a filter without digits, `#` stands for any number.
+
+    A filter may be copied from a terminal, which shows control characters as escapes, and no spaces at a line's end.
+    """
     text = first_line(error) if has_digits(wanted) else error_pattern(error)
-    return text == wanted[1:] if wanted.startswith(EXACT) else wanted in text
+    if _has_text(wanted, text):
+        return True
+    # The digits of a filter may be only those of its escapes.
+    return "\\" in wanted and any(_has_text(wanted, printable(each)) for each in (text, error_pattern(error)))
+
+
+def _has_text(wanted: str, text: str) -> bool:
+    return wanted[1:] in (text, text.rstrip(" ")) if wanted.startswith(EXACT) else wanted in text
 
 
 def error_filter(pattern: str, example: str) -> str:

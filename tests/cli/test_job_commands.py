@@ -104,3 +104,12 @@ class JobCommandTests(SynchronousTestCase):
         with self.client.consume("mails", group=GROUP, timeout=30) as records:
             next(records)
             self.assertIn("stop them first", self.job("discard", "mails-0@3 --yes", 1))
+
+    def test_an_error_with_control_characters(self):
+        """If this failed, a response could forge lines of a worker's log, or its jobs could not be selected."""
+        with self.assertLogs("nebula", "WARNING") as logged:
+            self.work(6, [OSError("\x1b[2J<html>\r\nforged")] * 6)
+        self.assertEqual(sum(line.endswith(r"OSError: \x1b[2J<html>\r\nforged") for line in logged.output), 6)
+        for shown in (r"OSError: \x1b[#J<html>\r", r"<html>\r"):
+            self.assertIn(shown, self.job("list"))
+            self.assertIn("6 jobs would be", self.job("retry", f"--error '{shown}'"))

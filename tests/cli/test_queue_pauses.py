@@ -34,7 +34,7 @@ class PauseTests(SynchronousTestCase):
         """If this failed, an operator would not learn why a queue stands still."""
         self.command("group pause mailers")
         self.command("group alter mailers -c nebula.max.jobs.per.second=50")
-        for line in ("doctor", "explain mailers", "group describe mailers"):
+        for line in ("doctor", "explain mailers", "group describe mailers", "job list mailers"):
             self.assertRegex(self.command(line), r"(?s)paused until it is resumed.*group resume mailers")
         self.assertIn("limited to 50 jobs/s", self.command("explain mailers"))
         self.assertNotIn("paused", self.command("apply --export"))
@@ -43,6 +43,11 @@ class PauseTests(SynchronousTestCase):
         self.command("group resume mailers")
         self.assertNotIn("paused", self.command("doctor"))
         self.assertEqual(self.due(), [("a", 1), ("b", 1)])
+
+    def test_a_limit_for_a_missing_group_gets_a_note(self):
+        """If this failed, an operator who mistypes a queue's name would believe that the queue is limited."""
+        self.assertIn("no group mailer was found", self.command("group alter mailer -c nebula.max.running.jobs=2"))
+        self.assertNotIn("no group", self.command("group alter mailers -c nebula.max.running.jobs=2"))
 
     def test_refusals(self):
         """If this failed, a mistyped name or a consumer group would be reported as paused."""

@@ -6,6 +6,7 @@ import shlex
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from nebula.client import GroupReset, NebulaClient
 
 WATCH_S = 2.0
+LOOKUP_S = 2.0
+"""The longest wait for a response that only adds a note."""
 ASKED = 20
 """The maximum number of groups whose current lag is fetched individually."""
 MEASURED_S, AGAIN_S = 5.0, 0.3
@@ -32,7 +35,7 @@ AT = "nebula.cli.commands.groups:"
 COMMANDS = {
     "list": (AT + "list_", "List the groups and their states."),
     "describe": (AT + "describe", "Show a group's members, their assignments and its lag."),
-    "alter": (AT + "alter", "Change a group's configs."),
+    "alter": (AT + "alter", "Change a group's configs, such as a queue's rate limit."),
     "pause": (AT + "pause", "Let a queue start no more jobs."),
     "resume": (AT + "resume", "End a queue's pause."),
     "lag": (AT + "lag", "Show a group's consumer lag."),
@@ -44,7 +47,7 @@ COMMANDS = {
 
 @click.group(cls=LazyGroup, commands_at=COMMANDS)
 def group() -> None:
-    """List, describe, configure, reset and delete consumer groups, and show their lag."""
+    """List, describe, configure, reset and delete consumer groups and queues, show their lag, and pause queues."""
 
 
 @click.command("list")
@@ -156,6 +159,8 @@ def alter(
     with connect(brokers) as client:
         _check_unset(client, name, unset)
         client.alter_group_configs(name, changes)
+        if name is not None and configs:
+            _note_if_missing(client, name)
     click.echo("changed the defaults of share groups" if defaults else f"changed {printable(name)}", err=True)
 
 
@@ -191,6 +196,15 @@ def resume(name: str, brokers: BrokerList) -> None:
     with connect(brokers) as client:
         client.resume_group(name)
     click.echo(f"resumed {printable(name)}", err=True)
+
+
+def _note_if_missing(client: NebulaClient, name: str) -> None:
+    """Say that a configured group does not exist, because its name may be mistyped."""
+    from nebula.errors import ClientError
+
+    with suppress(ClientError):  # the change has been made, and needs neither a coordinator nor `describe`
+        if name not in {each.name for each in client.groups(timeout=LOOKUP_S)}:
+            click.echo(f"note: no group {printable(name)} was found; its configs apply once it exists", err=True)
 
 
 def _check_unset(client: NebulaClient, name: str | None, unset: tuple[str, ...]) -> None:

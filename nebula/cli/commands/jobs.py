@@ -10,6 +10,7 @@ import click
 from nebula.cli import names
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
+from nebula.cli.doctor.restricted_queues import describe_restrictions
 from nebula.cli.output import output_option, printable, show, show_one, slowly
 from nebula.errors.words import format_count
 from nebula.records.job_selection import LISTED_STATES, JobSelection, ListedState
@@ -41,7 +42,7 @@ error_option = click.option(
 def job() -> None:
     """List and steer a queue's jobs, retries and dead letters.
 
-    `nebula group pause` pauses a whole queue.
+    `nebula group pause` pauses a whole queue, and `nebula group alter` limits its rate or its running jobs.
     """
 
 
@@ -86,6 +87,7 @@ def list_(
     _validate((), error)
     with connect(brokers) as client:
         page = client.list_jobs(group, state=state, error=error, limit=limit, cursor=cursor)
+        restrictions = describe_restrictions(client, group) if output == "table" and cursor is None else []
     if output == "json":
         jobs = [
             _fields(each) | {"worker": each.worker, "preview": each.preview, "error": each.error} for each in page.jobs
@@ -93,7 +95,7 @@ def list_(
         show_one(page._asdict() | {"jobs": jobs, "errors": [each._asdict() for each in page.errors]}, output)
     else:
         if cursor is None:
-            _show_sums(group, page, state)
+            _show_sums(group, page, state, restrictions)
         if limit:
             _show_jobs(page)
     if any(each.hidden for each in page.jobs):
@@ -103,9 +105,9 @@ def list_(
     return int(bool(page.incomplete))
 
 
-def _show_sums(group: str, page: JobPage, state: str | None) -> None:
+def _show_sums(group: str, page: JobPage, state: str | None, restrictions: list[str]) -> None:
     counts = ", ".join(f"{'?' if count is None else f'{count:,}'} {name}" for name, count in page.counts.items())
-    click.echo(f"{printable(group)}: {counts}\n")
+    click.echo("\n".join(map(printable, [f"{group}: {counts}", *restrictions, ""])))
     if errors := [each for each in page.errors if state in (None, each.state)]:
         texts = (each.filter.removeprefix("=") or "other errors" for each in errors)
         rows = zip(errors, texts, strict=True)

@@ -1,4 +1,4 @@
-"""The pauses and limits of queues, as `nebula doctor`, `nebula explain` and `nebula group describe` report them."""
+"""The pauses and limits of queues, as `nebula doctor`, `explain`, `job list` and `group describe` report them."""
 
 from __future__ import annotations
 

@@ -9,6 +9,7 @@ from traceback import format_exception
 from typing import Any, NamedTuple
 
 from nebula.client.core.records.building import Message
+from nebula.errors.words import printable
 from nebula.records.letters import CLIENT_PREFIX
 
 HEADER = CLIENT_PREFIX
@@ -30,7 +31,7 @@ class LetterRoute(NamedTuple):
             if pause is None
             else f"will be retried in {round(pause, 3):g} s"
         )
-        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {error_text(error)}"
+        return f"{record.topic}-{record.partition}, offset {record.offset} {fate}: {printable(error_text(error))}"
 
     def is_own_letter(self, record: Message, group: str) -> bool:
         """Whether the record is a dead letter that this group has set aside by this route."""
