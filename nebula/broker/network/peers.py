@@ -302,10 +302,15 @@ class Peers:
         Called every second, and after a change.
 
         A peer that has not responded on this node's control connection yet gets it on its own connections.
+        So does a peer whose latest hello was a response there: the control connection may have missed that state.
         """
         hello = self.hello()
         for protocol in self._connections():
             if protocol.remote is not None and (protocol.link is not None or not self.up(protocol.remote["node"])):
+                protocol.update_hello(hello)
+        for protocol in list(self.accepted):
+            links = self._links.get(protocol.remote["node"]) if protocol.remote is not None else None
+            if links and (control := links[0].protocol_now) and protocol.hello_number > control.hello_number:
                 protocol.update_hello(hello)
 
     def connected(self, voter: Voter) -> bool:
@@ -482,6 +487,11 @@ class PeerProtocol(FramedProtocol):
     def _send_hello(self, hello: Hello) -> None:
         self._sent_hello = hello
         self.send_json(b"H", hello)
+
+    @property
+    def hello_number(self) -> int:
+        """The number of the last hello that was sent on this connection."""
+        return 0 if self._sent_hello is None else self._sent_hello["said"]
 
     def update_hello(self, hello: Hello) -> None:
         """Send `hello`, unless it differs only by its number from the last one that was sent on this connection."""

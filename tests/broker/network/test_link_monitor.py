@@ -160,6 +160,14 @@ class LinkTests(SynchronousTestCase):
         ):
             self.assertEqual(self.n1.peers.accepts({**self.n2.hello, **changes}, None), expected, changes)
 
+    def test_a_state_that_only_a_response_has_carried(self):
+        """If this failed, a peer would for ever believe that a disk is full which was full for a moment."""
+        self.n1.hello["opening"] = True
+        for self.n2.hello["full"], sender in ((False, self.n2), (True, self.n1), (False, self.n2)):
+            sender.peers.greet_again()
+            self.deliver()
+            self.assertEqual(self.n1.peers.hellos()["n2"]["full"], self.n2.hello["full"])
+
     def test_plaintext_proves_no_secret(self):
         """If this failed, a cluster would be reported as secured, or stay open, without TLS."""
         self.n2.hello["secured"] = SecurityStage.CLOSED
