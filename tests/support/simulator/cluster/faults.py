@@ -176,6 +176,8 @@ class Faults:
         return self._later(self.rng.uniform(0.5, 5.0), lambda: setattr(files, "sync_s", SYNC_S))
 
     def fill_disk(self, victim: Member) -> bool:
+        if victim.node is not None and victim.node.drain.space.is_disk_full:
+            return False  # that would take the ballast's space too, without which a node has to stop
         files = victim.machine.files
         files.capacity = files.used() + self.rng.choice([0, 500, 5000, 1 << 20])
         return self._later(self.rng.uniform(0.5, 5.0), lambda: setattr(files, "capacity", UNLIMITED))
