@@ -49,7 +49,8 @@ class DeferredSyncTests(DeferredSyncCase):
         """If this failed, a record would be acknowledged although an earlier one of its partition is on no disk."""
         with divided_sync_rounds(), self.slow_disks() as scene:
             for number in range(200):
-                scene.writer.publish(self.topic, number % PARTITIONS)
+                for partition in range(PARTITIONS) if number % 25 == 0 else [number % PARTITIONS]:
+                    scene.writer.publish(self.topic, partition)
                 scene.run_for(0.002)
             scene.wait("the records are acknowledged", lambda: not scene.writer.waiting)
             with capturedLogs() as events:
