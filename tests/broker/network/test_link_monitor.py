@@ -163,10 +163,11 @@ class LinkTests(SynchronousTestCase):
     def test_a_state_that_only_a_response_has_carried(self):
         """If this failed, a peer would for ever believe that a disk is full which was full for a moment."""
         self.n1.hello["opening"] = True
-        for self.n2.hello["full"], sender in ((False, self.n2), (True, self.n1), (False, self.n2)):
+        for is_full, sender in ((False, self.n2), (True, self.n1), (False, self.n2)):
+            self.n2.hello["full"] = is_full
             sender.peers.greet_again()
             self.deliver()
-            self.assertEqual(self.n1.peers.hellos()["n2"]["full"], self.n2.hello["full"])
+            self.assertEqual(self.n1.peers.hellos()["n2"]["full"], is_full)
 
     def test_plaintext_proves_no_secret(self):
         """If this failed, a cluster would be reported as secured, or stay open, without TLS."""
