@@ -315,7 +315,7 @@ def silences() -> Picture:
 
 def clients() -> Picture:
     """Records of 100 bytes that Python clients publish and read, by `benchmarks/clients.py`."""
-    rows = (("confluent-kafka", 234, 393), ("nebula", 175, 407), ("aiokafka", 50, 300), ("kafka-python", 23, 61))
+    rows = (("confluent-kafka", 493, 819), ("nebula", 393, 733), ("aiokafka", 85, 474), ("kafka-python", 43, 104))
     return plot("Throughput (thousand records/s)", "k/s", rows, ("produce", "consume"))
 
 
