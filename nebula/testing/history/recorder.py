@@ -295,6 +295,12 @@ class RecordedGroup:
         self._topic.part(partition).groups.append(reads)
         return _Progress(reads, got)
 
+    def saw_log_start(self, partition: int, start: int) -> None:
+        """Record where the log began when a commit was acknowledged. The first one cannot keep what was gone then."""
+        reads = self._of(partition).reads
+        if reads.late:
+            reads.asked = max(reads.asked, start)
+
     def _note(self, member: str, partition: int, offset: int) -> None:
         if self._topic.ended:
             return

@@ -187,8 +187,15 @@ class GroupReader(User):
                     await records.commit({(topic.name, partition): offset for partition, offset in got.items()})
                     for partition, offset in got.items():
                         group.committed(self.name, partition, offset)
+                        group.saw_log_start(partition, self._log_start(TopicPartition(topic.name, partition)))
         finally:
             await records.close()
+
+    def _log_start(self, tp: TopicPartition) -> int:
+        """The furthest start that a replica has decided on. Reading `start_goal` would refresh the replica."""
+        nodes = [member.node for member in self.cluster.members.values() if member.node is not None]
+        replicas = filter(None, (node.replicas.by_name.get(tp) for node in nodes))
+        return max((replica._raft.start_goal for replica in replicas), default=0)
 
 
 class LastReader(User):
