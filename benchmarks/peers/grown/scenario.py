@@ -60,7 +60,7 @@ class Run:
     turns: list[Turn] | None = None
     """None if they were not recorded."""
     failure: str = ""
-    """What has gone wrong in the restart."""
+    """The description of a failure in the restart."""
 
 
 class Scenario:

@@ -103,7 +103,7 @@ def _says_safe_to_stop(finding: Finding) -> bool:
 
 
 def _unsure_of_stopping(findings: list[Finding], still_safe: Collection[str] = ()) -> list[Finding]:
-    """The same findings, but only the nodes in `still_safe` remain safe to stop."""
+    """Return a copy of the findings in which only the nodes in `still_safe` remain safe to stop."""
     unsure = "may not be safe to stop while the cluster's state is changing"
     return [
         row._replace(status="unknown", text=unsure) if _says_safe_to_stop(row) and row.node not in still_safe else row
