@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from nebula.broker.process.jobs import Job, JobCallback, R
+from tests.support.simulator.disk import PowerLost
 from tests.support.simulator.threads import check_job
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class SimulatedThread(Generic[W]):
         self._over = over
         self._given: deque[W] = deque()
         self._finished: deque[W] = deque()
-        self._busy = False
+        self._busy = self._is_in_work = False
 
     def give(self, work: W) -> None:
         self._given.append(work)
@@ -53,10 +54,15 @@ class SimulatedThread(Generic[W]):
             self._process.later_in_thread(HAND_OVER_S + self._process.spent, self, self._work)
 
     def _do(self, work: W) -> None:
+        self._is_in_work = True
         self._run(work)
+        self._is_in_work = False
         self._finished.append(work)
 
     def stop(self) -> None:
+        if self._is_in_work:  # it sleeps further up this stack, so it cannot be joined; the power fails instead
+            self._process.machine.files.dark = True
+            raise PowerLost
         while self._given:
             self._do(self._given.popleft())
 
