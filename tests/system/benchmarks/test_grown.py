@@ -24,7 +24,7 @@ class GrownTests(SynchronousTestCase):
         need("go")
         results = Path(self.mktemp()).resolve()
         with_caches = ["env", "-u", "XDG_CACHE_HOME", "-u", "XDG_CONFIG_HOME"]
-        options = ["--nodes", "3", "--scale", "0.01", "--seconds", "2", "--slowdown", "1", "--json", str(results)]
+        options = ["--nodes", "3", "--scale", "0.01", "--seconds", "7", "--slowdown", "1", "--json", str(results)]
         run([*with_caches, sys.executable, SCRIPT, *options], seconds=600)
         [result] = json.loads(results.read_text())
         phases = ["alone", "topics", "joining", "steady", "changes", "deletion", "restart"]
