@@ -7,10 +7,12 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import astuple, dataclass, replace
 from functools import cache
+from heapq import merge
 from itertools import islice
 from typing import Any
 
 from nebula.cluster import moves
+from nebula.cluster.access.acls import Rule
 from nebula.cluster.access.register import Access
 from nebula.cluster.commands import (
     AddPartitions,
@@ -78,7 +80,8 @@ from nebula.levels import (
 from nebula.model import DecodeError, GroupID, NodeName, Voter
 from nebula.ports import Ports
 
-PARTITIONS_PER_PART = 500
+PARTITIONS_PER_PART, ACLS_PER_PART = 500, 2000
+ACLS_START = b'{"acls":['
 SNAPSHOT_VERSIONS = range(1, 3)
 """Version 2 names the finalized level, which is the third at least.
 Releases that do not know it refuse the snapshot."""
@@ -131,6 +134,18 @@ def _topic_pieces(topics: list[Topic]) -> Iterator[bytes]:
         for info in topic.partitions:
             yield before + _json(partition_row(info)) + (b"],%b]" % _json(dict(topic.own)) if info is last else b"")
             before = comma = b","
+
+
+def _acl_parts(rules: list[Rule]) -> Iterator[bytes]:
+    """The JSON of the sorted ACLs, without brackets. Sorting takes steps too, which yield empty parts."""
+    runs = []
+    for first in range(0, len(rules), ACLS_PER_PART):
+        runs.append(sorted(rules[first : first + ACLS_PER_PART]))
+        yield b""
+    in_order, comma = merge(*runs), b""
+    while some := list(islice(in_order, ACLS_PER_PART)):
+        yield comma + _json(some)[1:-1]
+        comma = b","
 
 
 def _node_row(info: NodeInfo) -> list[Any]:
@@ -592,17 +607,20 @@ class ClusterState:
         """The snapshot in parts, each of which takes some milliseconds.
         It has the state as it was when the first was taken."""
         topics = [topic for _name, topic in sorted(self.topics.topics.items())]
-        many = len(self.topics.by_group) > PARTITIONS_PER_PART and self.level > FIRST
+        rules = list(self.access.acls.rules)
+        is_large = (
+            len(self.topics.by_group) > PARTITIONS_PER_PART or len(rules) > ACLS_PER_PART
+        ) and self.level > FIRST
         state = {
             "version": SNAPSHOT_VERSIONS[self.level >= STORED_LEVEL],
             "level": self.level,
             "cluster_id": self.cluster_id,
             "nodes": [_node_row(info) for _name, info in sorted(self.nodes.items())],
             "former": self.former,
-            "topics": [] if many else list(map(topic_row, topics)),
+            "topics": [] if is_large else list(map(topic_row, topics)),
             "cluster_configs": self.cluster_configs,
             "broker_configs": self.broker_configs,
-            "access": self.access.to_json(),
+            "access": self.access.to_json(has_acls=not is_large),
             "next_group": self.next_group,
             "next_producer_id": self.next_producer_id,
             "former_term": self.former_term,
@@ -627,13 +645,14 @@ class ClusterState:
             state["mirrors"] = self.mirrors.to_json()
         if self.level == FIRST:
             state = in_first_form(state)
-        if not many:
+        if not is_large:
             yield _json(state)
             return
-        access = state.pop("access")  # the first key; thousands of users are a part of their own
+        access = state.pop("access")  # the first key, and "acls" is the first of its own
         before, key, behind = _json(state).rpartition(b'"topics":[')  # only the version follows it
-        yield from (b"{", b'"access":')  # two parts, so that the users get a reactor turn of their own
-        yield _json(access) + b"," + before[1:] + key
+        yield from (b'{"access":', ACLS_START)  # two parts, so that the users get a reactor turn of their own
+        yield from _acl_parts(rules)
+        yield _json(access).removeprefix(ACLS_START) + b"," + before[1:] + key
         pieces = _topic_pieces(topics)
         while part := b"".join(islice(pieces, PARTITIONS_PER_PART)):
             yield part

@@ -48,11 +48,12 @@ class Access:
             self.tokens.forget(f"User:{command.user}")
         return outcome
 
-    def to_json(self) -> dict[str, Any]:
+    def to_json(self, *, has_acls: bool = True) -> dict[str, Any]:
+        """:param has_acls: if False, the list of ACLs is empty, and the caller has to fill it."""
         return {
             "version": self.version,
             "users": self.users.to_json(),
-            "acls": self.acls.to_json(),
+            "acls": self.acls.to_json() if has_acls else [],
             "quotas": self.quotas.to_json(),
             "tokens": self.tokens.to_json(),
             **({"join_tokens": self.join_tokens.to_json()} if self.join_tokens.rows else {}),

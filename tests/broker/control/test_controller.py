@@ -18,6 +18,7 @@ from nebula.broker.disk.space import DiskSpace
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster import state as cluster_state
+from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
     AddPartitions,
@@ -138,6 +139,22 @@ class ManyCommandsTests(SynchronousTestCase):
         self.patch(cluster_state, "PARTITIONS_PER_PART", 10)
         parts = list(state.encoded_parts())
         self.assertEqual((len(parts), b"".join(parts)), (8, whole))
+
+    def test_a_snapshot_of_many_acls(self) -> None:
+        """If this failed, one part of a snapshot would sort or hold all ACLs,
+        or the parts would not make the bytes of the state at their beginning."""
+        state = ClusterState()
+        state.carry_out(RegisterNode("n1", "i", "h", 1, founded=NEWEST))
+        rule = Rule("User:u", "*", Operation.READ, Resource.TOPIC, Pattern.LITERAL, "t", True)
+        state.carry_out(AddRules(tuple(rule._replace(name=f"t{number}") for number in range(25))))
+        (expected,) = state.encoded_parts()
+        self.patch(cluster_state, "ACLS_PER_PART", 10)
+        encoding = state.encoded_parts()
+        parts = [next(encoding)]
+        state.carry_out(AddRules((rule,)))
+        parts += encoding
+        self.assertEqual(b"".join(parts), expected)
+        self.assertEqual([part.count(b"User:u") for part in parts[2:-2]], [0, 0, 0, 10, 10, 5])
 
     def test_who_leads_how_many(self) -> None:
         """If this failed, each new topic would look at all others, or be led by a node that has most to do."""

@@ -137,9 +137,10 @@ def _matching_acl_row(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
 
 def _word(kind: type[Word], number: int, *not_these: Word) -> Word:
     """Convert a wire code to an enum member. :raises CallRefused: the code is unknown or not allowed here."""
-    if number not in kind._value2member_map_ or kind(number) in not_these:
+    member = kind._value2member_map_.get(number)
+    if not isinstance(member, kind) or member in not_these:
         raise CallRefused(errors.INVALID_REQUEST, f"{number} is not a valid {kind.__name__.lower()} here.")
-    return kind(number)
+    return member
 
 
 def _filter(row: Any) -> Filter:
