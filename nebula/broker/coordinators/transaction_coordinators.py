@@ -46,7 +46,7 @@ from nebula.cluster.transactions import (
 )
 from nebula.cluster.transactions.records import TOPIC
 from nebula.cluster.transactions.reservations import Partitions
-from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded
+from nebula.cluster.transactions.transitions import NO_ID, ProducerIdNeeded, sort_partitions
 from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import GroupID, NebulaError, NodeName, TopicPartition
 from nebula.wire import errors
@@ -339,7 +339,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             asker = ProducerEpoch(producer_id, epoch)
             try:
                 if not add:
-                    return 0, sorted(await self.verify(name, asker, partitions))
+                    return 0, sort_partitions(await self.verify(name, asker, partitions))
                 await self.add(name, asker, partitions)
             except TransactionRefused as refused:
                 return refused.kafka_code, []

@@ -23,7 +23,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.calls import AddressedMarker, MarkerRow, write_markers, write_markers_without_terms
 from nebula.broker.coordinators.transaction_shard import TransactionShard
 from nebula.broker.process.clock import Clock, DatedClock
-from nebula.broker.process.turns import Once, at_turn_end
+from nebula.broker.process.turns import Once, SlicedQueue, at_turn_end
 from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.producers import CoordinatorFenced, InvalidProducerEpoch
@@ -32,15 +32,16 @@ from nebula.cluster.transactions import (
     Transaction,
     TransactionPartition,
 )
+from nebula.cluster.transactions.transitions import sort_partitions
 from nebula.model import NebulaError, NodeName, Offset, Term, TopicPartition
 from nebula.rare_branches import mark_rare
 from nebula.records.control import TransactionEnd, end_batch
 from nebula.wire import errors
 
-AGAIN_S = 0.1
-"""Seconds between two tries: an election takes as long."""
-IN_ONE_CALL = 5_000
-"""Markers in one call to a node."""
+RETRY_S = 0.1
+"""Seconds between two attempts: an election takes as long."""
+MARKERS_AT_ONCE = 500
+"""The markers that are sent together, in one call for each node. Writing so many takes a few milliseconds."""
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
 """The partition knows a later epoch of the producer: it has had this marker, or another that stood for it."""
 
@@ -48,22 +49,34 @@ FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
 class PendingMarkers:
     """A decided transaction, and the partitions that still need its marker."""
 
-    __slots__ = ("flying", "left", "name", "row", "shard")
+    __slots__ = ("in_flight", "left", "name", "row", "shard")
 
     def __init__(self, shard: TransactionShard, name: str, row: Transaction) -> None:
         self.shard, self.name, self.row = shard, name, row
         self.left = set(row.partitions)
-        self.flying: set[TransactionPartition] = set()
+        self.in_flight: set[TransactionPartition] = set()
+        """The partitions whose markers wait for a time slice or for a response."""
+
+    def take_unsent(self) -> list[Marker]:
+        """Return the markers that are to be sent, and count them as in flight.
+        They are sorted, because a simulated run must not depend on hashes."""
+        unsent = self.left - self.in_flight
+        self.in_flight |= unsent
+        return [(self, tp) for tp in sort_partitions(unsent)]
 
     def marker(self, tp: TransactionPartition) -> MarkerRow:
         row = self.row
         return (*tp, row.producer_id, row.epoch, row.status.committed, self.shard.term)
 
 
+Marker = tuple[PendingMarkers, TransactionPartition]
+"""A transaction's marker for one partition."""
+
+
 class MarkerSender:
     """Sends the markers of decided transactions, retrying until each partition has its own.
 
-    The markers of many transactions for partitions that one node leads travel in one call. A transaction is complete
+    The markers of many transactions for partitions that one node leads travel together. A transaction is complete
     when all its partitions have theirs. Partitions whose topics were deleted meanwhile need none.
 
     `send` may be called for the same transactions repeatedly.
@@ -84,7 +97,8 @@ class MarkerSender:
         self._clock = clock
         self._here = here
         self._endings: dict[tuple[int, str], PendingMarkers] = {}
-        self._again_at = 0.0
+        self._retry_at = 0.0
+        self._sending = SlicedQueue(clock)
         self._round_soon = Once(partial(at_turn_end, clock), self._round)
 
     def send(self, shard: TransactionShard, names: Iterable[str]) -> None:
@@ -97,33 +111,45 @@ class MarkerSender:
 
     def tick(self, now: float) -> None:
         """Retry the markers that could not be sent."""
-        if self._endings and now >= self._again_at:
+        if self._endings and now >= self._retry_at:
             self._round()
 
     def _round(self) -> None:
-        self._again_at = self._clock.seconds() + AGAIN_S
-        calls: dict[NodeName, list[tuple[PendingMarkers, TransactionPartition]]] = {}
-        missing: list[tuple[PendingMarkers, TransactionPartition]] = []
-        terms: dict[TransactionPartition, Term] = {}
+        self._retry_at = self._clock.seconds() + RETRY_S
+        unsent: list[Marker] = []
         for key, ending in list(self._endings.items()):
             if not ending.shard.alive:
                 del self._endings[key]  # the next coordinator sends them
                 continue
             if not ending.left:
                 self._complete(ending)
-            for tp in sorted(ending.left - ending.flying):  # a simulated run must not depend on hashes
-                leader, terms[tp] = self._leader(tp)
-                if leader is None:
-                    missing.append((ending, tp))
-                elif leader and len(calls.setdefault(leader, [])) < IN_ONE_CALL:
-                    calls[leader].append((ending, tp))
-                    ending.flying.add(tp)
+            unsent += ending.take_unsent()
+        for first in range(0, len(unsent), MARKERS_AT_ONCE):
+            self._sending.call(partial(self._send_markers, unsent[first : first + MARKERS_AT_ONCE]))
+
+    def _send_markers(self, markers: list[Marker]) -> None:
+        calls: dict[NodeName, list[Marker]] = {}
+        missing: list[Marker] = []
+        terms: dict[TransactionPartition, Term] = {}
+        for ending, tp in markers:
+            if not self._is_current(ending):  # after a wait for its time slice, it might end the next transaction
+                continue
+            leader, terms[tp] = self._leader(tp)
+            if leader:
+                calls.setdefault(leader, []).append((ending, tp))
+                continue
+            ending.in_flight.discard(tp)
+            if leader is None:
+                missing.append((ending, tp))
         for leader, sent in calls.items():
             self._call(leader, [(*ending.marker(tp), terms[tp]) for ending, tp in sent]).addCallbacks(
                 partial(self._answered, sent), partial(self._failed, sent)
             )
         if missing:
             self._find(missing)
+
+    def _is_current(self, ending: PendingMarkers) -> bool:
+        return ending.shard.alive and self._endings.get((ending.shard.index, ending.name)) is ending
 
     def _leader(self, tp: TransactionPartition) -> tuple[NodeName | None, Term]:
         """The partition's leader and its term.
@@ -141,15 +167,15 @@ class MarkerSender:
             return self._calls.ask(leader, write_markers_without_terms, [row[:-1] for row in rows])
         return self._calls.ask(leader, write_markers, rows)
 
-    def _answered(self, sent: list[tuple[PendingMarkers, TransactionPartition]], codes: list[int]) -> None:
+    def _answered(self, sent: list[Marker], codes: list[int]) -> None:
         for (ending, tp), code in zip(sent, codes, strict=True):
-            ending.flying.discard(tp)
+            ending.in_flight.discard(tp)
             if not code or code in FENCED:
                 self._done(ending, tp)
 
-    def _failed(self, sent: list[tuple[PendingMarkers, TransactionPartition]], failure: Any) -> None:
+    def _failed(self, sent: list[Marker], failure: Any) -> None:
         for ending, tp in sent:
-            ending.flying.discard(tp)
+            ending.in_flight.discard(tp)
         failure.trap(NebulaError)
 
     def _done(self, ending: PendingMarkers, tp: TransactionPartition) -> None:
@@ -157,7 +183,7 @@ class MarkerSender:
         if not ending.left:
             self._complete(ending)
 
-    def _find(self, missing: list[tuple[PendingMarkers, TransactionPartition]]) -> None:
+    def _find(self, missing: list[Marker]) -> None:
         """Ask the controller about unknown partitions: their topics are either deleted or not known here yet."""
         controller = self._cluster.controller
         if controller is None:

@@ -37,11 +37,12 @@ def reserve(added: Partitions, before: Partitions, earlier: Partitions, size: Ca
     :param size: returns the number of a topic's partitions that may be reserved.
     """
     limit = min(max(ALWAYS_RESERVED, RESERVED_PER_ADDED * len(added)), MAX_TRANSACTION_PARTITIONS)
-    reserved = added | earlier
+    reserved = {*added, *earlier}
     if len(reserved) > limit:
-        reserved = added
+        reserved = set(added)
     for topic in sorted({topic for topic, _index in added - earlier}) if before else ():
         if 1 < size(topic) <= limit:
-            wider = reserved.union((topic, index) for index in range(size(topic)))
-            reserved = wider if len(wider) <= limit else reserved
-    return reserved
+            others = {(topic, index) for index in range(size(topic))} - reserved
+            if len(reserved) + len(others) <= limit:
+                reserved |= others
+    return frozenset(reserved)

@@ -7,6 +7,7 @@ another producer id, the caller passes one as `fresh_id` once it is asked for it
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -274,3 +275,16 @@ def complete(row: Transaction, now_ms: int) -> Transaction:
     if row.next_id == NO_ID:
         return row
     return replace(row, producer_id=row.next_id, epoch=0, previous_id=row.producer_id, next_id=NO_ID)
+
+
+def by_topic(partitions: Iterable[TransactionPartition]) -> dict[str, list[int]]:
+    """The sorted partition numbers of each topic, in the order of the topics' names."""
+    numbers = defaultdict[str, list[int]](list)
+    for topic, number in partitions:
+        numbers[topic].append(number)
+    return {topic: sorted(numbers[topic]) for topic in sorted(numbers)}
+
+
+def sort_partitions(partitions: Iterable[TransactionPartition]) -> list[TransactionPartition]:
+    """Like `sorted`, which takes several times as long for thousands of pairs."""
+    return [(topic, number) for topic, numbers in by_topic(partitions).items() for number in numbers]

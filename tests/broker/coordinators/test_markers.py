@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import PeerGone
+from nebula.broker.coordinators import transaction_markers
 from nebula.broker.coordinators.calls import write_markers
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions import ProducerEpoch, TransactionStatus
@@ -77,6 +80,39 @@ class SenderTests(SynchronousTestCase):
         done.callback([0] * 6)
         self.node.step_on()
         self.assertEqual({self.status(name) for name in "abc"}, {TransactionStatus.COMPLETE_COMMIT})
+
+    def send_in_slices(self) -> list[Callable[[], None]]:
+        """Commit a transaction whose markers have to wait, one in each call. Return the calls that wait."""
+        waiting: list[Callable[[], None]] = []
+        self.patch(transaction_markers, "MARKERS_AT_ONCE", 1)
+        self.patch(self.node.transactions._sender._sending, "call", waiting.append)
+        self.commit("a")
+        self.node.step_on()
+        self.assertEqual((len(waiting), self.node.asked), (2, []))
+        return waiting
+
+    def test_many_markers_are_sent_in_time_slices(self) -> None:
+        """If this failed, the end of a large transaction would stall the node, or a retry would repeat its markers."""
+        for index, send in enumerate(self.send_in_slices()):
+            self.assertEqual(self.status("a"), TransactionStatus.PREPARE_COMMIT)
+            send()
+            _node, rows, done = self.node.asked.pop()
+            self.assertEqual([row[:2] for row in rows], [("t", index)])
+            done.callback([0])
+        self.assertEqual(self.status("a"), TransactionStatus.COMPLETE_COMMIT)
+
+    def test_a_marker_that_has_waited_is_not_sent_late(self) -> None:
+        """If this failed, a marker could end its producer's next transaction."""
+        waiting, shard = self.send_in_slices(), self.node.transactions.shard("a")
+        shard.rows["a"] = replace(shard.rows["a"])  # as when the producer is fenced
+        self.node.step_on()
+        for send in waiting[2:]:
+            send()
+            self.node.asked.pop()[2].callback([0])
+        self.assertEqual(self.status("a"), TransactionStatus.COMPLETE_COMMIT)
+        for send in waiting[:2]:
+            send()
+        self.assertEqual(self.node.asked, [])
 
     def test_a_partition_without_a_leader(self) -> None:
         """If this failed, a partition that is being moved would keep a transaction open for ever,

@@ -277,6 +277,8 @@ class ReservationTests(WideTestCase):
         self.assertEqual(reserve(one, frozenset(), huge, lambda _topic: 5), one)
         many = frozenset(("t", index) for index in range(200))
         self.assertEqual(len(reserve(many, one, frozenset(), lambda _topic: 3000)), 3000)
+        topics = frozenset((f"t{number}", 0) for number in range(10))
+        self.assertEqual(len(reserve(topics, one, frozenset(), lambda _topic: 500)), 2 * 500 + 8)  # two topics fit
 
 
 class DelegationTests(WideTestCase):

@@ -27,6 +27,7 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.records import TOPIC as GROUPS_TOPIC
 from nebula.cluster.topics import INTERNAL
 from nebula.cluster.transactions import ProducerEpoch, Transaction, TransactionPartition, TransactionStatus
+from nebula.cluster.transactions.transitions import by_topic
 from nebula.levels import TRANSACTIONS
 from nebula.model import NebulaError
 from nebula.wire import bodies, errors
@@ -196,10 +197,6 @@ class TransactionApi:
             return {"transactional_id": name, "error_code": code_of(refused)}
         if row is None:
             return {"transactional_id": name, "error_code": errors.TRANSACTIONAL_ID_NOT_FOUND}
-        topics: dict[str, list[int]] = {}
-        for topic, index in sorted(row.partitions):
-            if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic):
-                topics.setdefault(topic, []).append(index)
         return {
             "transactional_id": name,
             "error_code": 0,
@@ -208,7 +205,11 @@ class TransactionApi:
             "producer_epoch": row.epoch,
             "transaction_timeout_ms": row.timeout_ms,
             "transaction_start_time_ms": row.started_ms,
-            "topics": [{"topic": topic, "partitions": indexes} for topic, indexes in topics.items()],
+            "topics": [
+                {"topic": topic, "partitions": indexes}
+                for topic, indexes in by_topic(row.partitions).items()
+                if self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
+            ],
         }
 
     def list_transactions(
