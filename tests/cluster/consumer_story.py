@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -71,6 +71,10 @@ class Coordinator:
             then(task.run())
         else:
             self.beside.append((task, then))
+
+    def visit(self, items: Iterable[Any], call: Callable[[Any], object]) -> None:
+        for item in items:
+            call(item)
 
     def save(self, group: ConsumerGroup, rows: Batch, then: OnSaved) -> None:
         if self.refuses:

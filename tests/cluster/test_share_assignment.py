@@ -90,6 +90,20 @@ class InitializationTests(SynchronousTestCase):
         self.assertEqual(self.store(errors.NONE, errors.NONE), [(1, 0), (2, 0)])
         self.assertEqual(len(self.group.partitions), 3)
 
+    def test_waiting_members_join_in_time_slices(self):
+        """If this failed, 200 workers that start a new queue together would stall its coordinator."""
+        visits = []
+        self.host.visit = lambda items, call: visits.append(map(call, items))
+        for member in "abc":
+            self.group.heartbeat(ShareHeartbeat(member, 0, topics=frozenset("t")), self.host.time, self.answers.append)
+        self.store(errors.NONE, errors.NONE)
+        self.assertEqual((self.answers, self.group.is_inactive), ([], False))
+        for count, _none in enumerate(visits[0], 1):
+            self.assertEqual(len(self.answers), count)
+        self.assertEqual(
+            [(each.member_id, len(each.assigned)) for each in self.answers], [("a", 2), ("b", 2), ("c", 2)]
+        )
+
     def test_a_group_is_kept_until_its_last_topic_has_ended(self):
         """If this failed, a queue without workers would lose its position."""
         self.join("tu", from_start=True)

@@ -107,6 +107,7 @@ class GroupShard(Shard):
         self.settings = owner.settings
         self.consumer_settings = owner.consumer_settings
         self.now, self.new_id, self.alarm = owner.now, owner.new_id, owner.alarm
+        self.visit = owner.resumed_heartbeats.visit
         self.topic, self.topics_version, self.assign = owner.topics.topic, owner.topics.version, owner.topics.assign
         self.configured = owner.topics.configured
         self.states = ShareGroupStates(self, owner.states)
@@ -555,6 +556,7 @@ class GroupShards(Shards[GroupShard]):
         """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
         self._serial = 0
         self._ticking = SlicedQueue(clock)
+        self.resumed_heartbeats = SlicedQueue(clock)
         self.sweeps = Sweeps(settings.sweep_s, self.now())
         self.states = states
 

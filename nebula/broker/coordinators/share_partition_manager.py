@@ -20,7 +20,7 @@ from nebula.broker.coordinators.share_states import DEAD_LETTERS, REPLACED, Shar
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.memory import MemoryLimits
-from nebula.broker.process.turns import Turns
+from nebula.broker.process.turns import SlicedQueue, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.group_configs import ISOLATION, LETTERS_TO, RESET, in_effect, share_settings
 from nebula.cluster.shares import ShareSettings
@@ -33,7 +33,9 @@ from nebula.wire.queue_restrictions import IS_LIMITED, IS_PAUSED, LACKS_SLOTS, Q
 LOCK_CHECK_INTERVAL_S = 0.25
 """Seconds between checks for expired acquisition locks and pauses, and between the reports of limiters."""
 MAX_IDLE_COUNTS = 10_000
+"""The pairs of an idle group and a topic whose counts of jobs given up are kept."""
 MAX_REPORTED_LIMITS = 10
+"""The partitions of one group for which a reached limit is described."""
 LOST_REPORTED_S = 3600.0
 """Seconds for which a group's jobs that were given up without a dead letter are reported, after the last one."""
 UNWRITABLE_AFTER_S = 15.0
@@ -96,6 +98,11 @@ class LedSharePartitions:
         self._settings: dict[str, CachedSettings] = {}
         """The settings of the groups that have a queue. Each request needs them several times."""
         self._led: dict[ShareKey, LedSharePartition] = {}
+        self._by_group: dict[str, dict[ShareKey, LedSharePartition]] = {}
+        """The same partitions, by their groups."""
+        self._checks = SlicedQueue(clock)
+        self._has_evicted = False
+        """Whether the check in progress has dropped a partition."""
         self._outcomes: dict[GroupTopic, Counter[ShareOutcome]] = {}
         """Counts of record outcomes per group and topic, since this node began to lead their partitions."""
         self._given_up_earlier: dict[GroupTopic, int] = {}
@@ -137,13 +144,16 @@ class LedSharePartitions:
         queue = self._queues[group]
         if limits.is_limited and not self.is_stopping:
             if queue.limiter is None:
-                partitions = [led for key, led in self._led.items() if key.group == group and not led.ended]
+                partitions = [led for led in self._partitions_of(group) if not led.ended]
                 ask = partial(self._allocators.ask, group)
                 queue.limiter = ShareLimiter(queue, partitions, ask, self._clock, self._turns.soon)
             queue.limiter.limits = limits
         elif queue.limiter is not None:
             queue.limiter.close()
             queue.limiter = None
+
+    def _partitions_of(self, group: str) -> list[LedSharePartition]:
+        return list(self._by_group.get(group, {}).values())
 
     def _limiter(self, group: str) -> ShareLimiter | None:
         return self._queues[group].limiter if group in self._queues else None
@@ -199,7 +209,7 @@ class LedSharePartitions:
                 partial(self._note_write, key, replica),
                 ShareExcerpts(self._memory.indexed_batches),
             )
-            self._led[key] = led
+            self._led[key] = self._by_group.setdefault(key.group, {})[key] = led
         led.used_at = led.volatile.last_used_at = self._clock.seconds()
         return led
 
@@ -230,28 +240,36 @@ class LedSharePartitions:
 
     def release(self, group: str, member: str) -> None:
         """Release the records of a member whose session has ended."""
-        for led in [led for key, led in self._led.items() if key.group == group and not self.is_stopping]:
-            led.release(member)
+        if not self.is_stopping:
+            for led in self._partitions_of(group):
+                led.release(member)
 
     def forget(self, group: str) -> None:
         """Mark the group's partitions as unused, so that changes made meanwhile apply to its next member."""
-        for key in [key for key in self._led if key.group == group]:
-            self._led[key].used_at = float("-inf")
+        for led in self._partitions_of(group):
+            led.used_at = float("-inf")
 
     def tick(self) -> None:
         """Run the timers, and drop partitions that this node no longer leads."""
         self.states.tick()
         now = self._clock.seconds()
-        if now < self._next_check_at:
+        if now >= self._next_check_at and not self._checks:
+            self._next_check_at = now + LOCK_CHECK_INTERVAL_S
+            self._checks.visit(list(self._led), self._check_partition, self._finish_check)
+
+    def _check_partition(self, key: ShareKey) -> None:
+        led, now = self._led[key], self._clock.seconds()
+        if led.alive and not (led.is_idle(now) and led.is_quiescent):
+            led.tick(now)
             return
-        self._next_check_at = now + LOCK_CHECK_INTERVAL_S
-        count_before = len(self._led)
-        for key, led in list(self._led.items()):
-            if not led.alive or (led.is_idle(now) and led.is_quiescent):
-                led.end(errors.NOT_LEADER_OR_FOLLOWER)
-                del self._led[key]
-            else:
-                led.tick(now)
+        led.end(errors.NOT_LEADER_OR_FOLLOWER)
+        del self._led[key], self._by_group[key.group][key]
+        if not self._by_group[key.group]:
+            del self._by_group[key.group]
+        self._has_evicted = True
+
+    def _finish_check(self) -> None:
+        now = self._clock.seconds()
         self._count_lost(now)
         self._failed_writes = {
             key: failed
@@ -259,14 +277,14 @@ class LedSharePartitions:
             if failed.replica.leads and now - failed.last_at < UNWRITABLE_REPORTED_S
         }
         self._tick_queues()
-        if len(self._led) < count_before:
+        if self._has_evicted:
+            self._has_evicted = False
             self._drop_unused_outcomes()
 
     def _tick_queues(self) -> None:
         """Drop the unused queues, end the pauses that are over, and renew the grants of limited queues."""
-        groups = {key.group for key in self._led}
         for group, queue in list(self._queues.items()):
-            if group not in groups and not queue.waiting:
+            if group not in self._by_group and not queue.waiting:
                 self._set_limits(group, QueueRestrictions())
                 self._settings.pop(group, None)
                 del self._queues[group]
@@ -312,7 +330,7 @@ class LedSharePartitions:
 
     def reached_limits(self, group: str) -> list[str]:
         """Describe the limits that hold back a group's jobs."""
-        found = (led.reached_limit() for key, led in self._led.items() if key.group == group and led.alive)
+        found = (led.reached_limit() for led in self._partitions_of(group) if led.alive)
         return list(islice(filter(None, found), MAX_REPORTED_LIMITS))
 
     def blocked_dead_letters(self) -> list[LedSharePartition]:

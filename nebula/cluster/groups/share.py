@@ -9,11 +9,12 @@ deliver records (`nebula.cluster.shares`). `nebula.cluster.groups.assigned` expl
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
-from typing import Any, ClassVar, NamedTuple, Protocol
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeVar
 
 from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.assigned.group import AssignedGroupHost, AssignedGroupSettings
@@ -37,6 +38,7 @@ from nebula.model import Offset
 from nebula.records.retries import retry_topic
 from nebula.wire import errors
 
+T = TypeVar("T")
 NOTHING: frozenset[TopicIdPartition] = frozenset()
 
 
@@ -192,6 +194,11 @@ class NewState(NamedTuple):
     """The state of the records after `start`, if the group is restored."""
 
 
+class WaitingHeartbeat(NamedTuple):
+    request: ShareHeartbeat
+    reply: GroupReply[MembershipResult[TopicIdPartition]]
+
+
 class ShareGroupHost(AssignedGroupHost, Protocol):
     """A coordinator that can have the states of partitions made."""
 
@@ -199,6 +206,9 @@ class ShareGroupHost(AssignedGroupHost, Protocol):
         self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]
     ) -> None:
         """Initialize the share state of partitions. Call `then` with an error code for each, or 0."""
+
+    def visit(self, items: Iterable[T], call: Callable[[T], object]) -> None:
+        """Make a call for each item in order, now or in later time slices."""
 
 
 class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
@@ -230,7 +240,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         """The start offsets from `initialize_at_offsets` that are not stored yet."""
         self._complete_at = -1
         """The version of the topics for which all subscribed partitions are initialized, or are about to be."""
-        self._waiting: list[tuple[ShareHeartbeat, GroupReply[MembershipResult[TopicIdPartition]]]] = []
+        self._waiting: deque[WaitingHeartbeat] = deque()
         """Joining members, which get their assignment once the group has initialized its partitions."""
 
     @property
@@ -250,7 +260,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     @property
     def is_inactive(self) -> bool:
         """Whether the group has no members, and none about to join."""
-        return super().is_inactive and not self._initializing
+        return super().is_inactive and not self._initializing and not self._waiting
 
     def subscribed(self) -> frozenset[str]:
         return frozenset().union(*{member.topics for member in self.roster})
@@ -279,7 +289,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
                 topics, self._complete_at = topics | self.subscribed(), version
             self._initialize(self._uninitialized_partitions(topics, request.from_start))
         if request.topics is not None and self._initializing:
-            self._waiting.append((request, reply))
+            self._waiting.append(WaitingHeartbeat(request, reply))
         else:
             super().heartbeat(request, now, reply)
 
@@ -366,16 +376,19 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             self._initializing -= partitions
             self._complete_at = -1  # some may have failed, or a waiting member's topics have changed
             self.mark_initialized([row for row, code in zip(rows, codes, strict=True) if not code])
-            if self._initializing:
-                return
-            waiting, self._waiting = self._waiting, []
-            for request, reply in waiting:
-                try:
-                    super(ShareGroup, self).heartbeat(request, self._host.now(), reply)
-                except GroupError as refused:
-                    reply(refused)
+            self._host.visit(self._take_waiting(), self._resume)
 
         self._host.initialize_states(self, rows, done)
+
+    def _take_waiting(self) -> Iterator[WaitingHeartbeat]:
+        while self._waiting and not self._initializing:
+            yield self._waiting.popleft()
+
+    def _resume(self, waiting: WaitingHeartbeat) -> None:
+        try:
+            super().heartbeat(waiting.request, self._host.now(), waiting.reply)
+        except GroupError as refused:
+            waiting.reply(refused)
 
     def mark_initialized(self, rows: Iterable[NewState]) -> None:
         """Record that these partitions have share state now, so that members may read them."""

@@ -9,6 +9,8 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.coordinators import share_state_shard
+from nebula.broker.coordinators.led_share_partition import LedSharePartition
+from nebula.broker.coordinators.share_partition_manager import LOCK_CHECK_INTERVAL_S
 from nebula.broker.coordinators.share_queue import ATTEMPTS_AT_ONCE
 from nebula.broker.coordinators.share_state_shard import ShareStateShard
 from nebula.broker.coordinators.share_write_batcher import MAX_DELAY_S
@@ -19,7 +21,7 @@ from nebula.cluster.shares.records import ShareKey, ShareState
 from nebula.wire import errors
 from tests.broker.kafka.share_group_case import ShareGroupTestCase
 from tests.support.tiers import in_tier
-from tests.support.work import calls_made
+from tests.support.work import calls_made, lines_run
 
 TIER = "quick"
 
@@ -426,3 +428,34 @@ class StateTests(QueueTestCase):
         self.node.run()
         [(code, fields)] = self.successResultOf(asked)
         self.assertEqual((code, ShareState(*fields).state_epoch), (0, state.state_epoch))
+
+
+class ManyPartitionsTests(QueueTestCase):
+    """The work for all partitions that a node leads."""
+
+    def test_a_session_ends_beside_other_groups(self) -> None:
+        """If this failed, the end of each session would examine the partitions of all groups."""
+        shares = self.node.shares
+        replica = shares.known(self.key()).replica
+
+        def end_session() -> None:
+            shares.release("g", "first")
+            shares.forget("g")
+
+        alone = lines_run(end_session)
+        for number in range(50):
+            shares.get(self.key()._replace(group=f"other{number}"), replica)
+        self.assertLessEqual(lines_run(end_session), alone)
+
+    def test_locks_are_checked_in_time_slices(self) -> None:
+        """If this failed, thousands of partitions of queues would stall their leader four times a second."""
+        shares, slices = self.node.shares, []
+        self.count(LedSharePartition, "tick")
+        self.patch(shares._checks, "must_wait", lambda: True)
+        self.patch(shares._checks, "add", slices.append)
+        self.node.step_on(LOCK_CHECK_INTERVAL_S)
+        checked = []
+        while slices:
+            checked.append(self.counts["tick"])
+            slices.pop()()
+        self.assertEqual(checked, list(range(self.partitions + 1)))
