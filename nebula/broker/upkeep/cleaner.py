@@ -89,6 +89,7 @@ class Cleaner(ReplicaListener):
         then: Callable[[R], None],
         ended: Callable[[], None] = lambda: None,
         gives_way: Callable[[], bool] = lambda: False,
+        runner: JobRunner | None = None,
     ) -> None:
         """Run a job and continue with its result, unless the log was replaced meanwhile.
 
@@ -96,6 +97,7 @@ class Cleaner(ReplicaListener):
 
         :param ended: see `_Work`.
         :param gives_way: asked between two slices. If it returns True, the job is given up, and the start is moved.
+        :param runner: runs the slices, if `jobs` is not to do that directly.
         """
         steps = 1 if self._busy else MAX_SLICE_STEPS
 
@@ -106,10 +108,10 @@ class Cleaner(ReplicaListener):
                 job.close()
                 self.move(replica)
             else:
-                self.work(replica, job, then, ended, gives_way)
+                self.work(replica, job, then, ended, gives_way, runner)
 
         work, done = self._occupy(replica, sliced, ended)
-        withdraw = self.jobs.run(_some_steps(job, steps), done)
+        withdraw = (runner or self.jobs).run(_some_steps(job, steps), done)
 
         def withdraw_and_close() -> None:
             withdraw()

@@ -8,7 +8,7 @@ Rules:
    overdue ones, then by their dirty ratio. A log that is still due after its pass goes to the end again.
 2. Passes follow each other without a pause while the queue has a log.
 3. A few passes run at a time, in alternating steps (`SLOTS`). Only one of them may be over a large log, so the others
-   never wait for a long pass.
+   never wait for a long pass. Its steps can be long too, so it leaves half of the time to smaller logs (`PausingJobs`).
 4. A pass handles as many keys as fit into its slot's memory, 1.7 million at most. The rest is left for the next pass.
 5. Moving a log's start takes priority. Its pass is given up, and the log gets another. That one is given up only for
    a client's DeleteRecords, so that retention cannot keep a large log from ever being compacted.
@@ -28,8 +28,8 @@ from attrs import define
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
-from nebula.broker.process.clock import DatedClock
-from nebula.broker.process.jobs import Job
+from nebula.broker.process.clock import Clock, DatedClock
+from nebula.broker.process.jobs import Job, JobCallback, JobRunner
 from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
@@ -50,6 +50,8 @@ UNITS = 30
 """Work of judging one log, in microseconds."""
 MAX_RETIRED_AT_ONCE = 8
 """The replaced segments that are deleted in one reactor turn."""
+MAX_PAUSE_S = 1.0
+"""The longest pause between two slices of a pass. A DeleteRecords request may have to wait for it."""
 
 
 class PassSlot(NamedTuple):
@@ -61,6 +63,42 @@ class PassSlot(NamedTuple):
 
 SLOTS = (PassSlot(math.inf, MAP_BYTES), PassSlot(128 << 20, MAP_BYTES // 4), *[PassSlot(1 << 20, MAP_BYTES // 16)] * 3)
 """A pass in the second slot takes seconds. One over a tiny log mostly waits for syncs and for the others' steps."""
+
+
+class PausingJobs:
+    """Runs the slices of one pass. While `must_pause` returns True, each waits for as long as the previous one took.
+
+    A step is at least one batch, which may have megabytes. Without the pause, each of the few short jobs that a small
+    log needs would wait for such a step.
+    """
+
+    def __init__(self, jobs: JobRunner, clock: Clock, must_pause: Callable[[], bool]) -> None:
+        self._jobs = jobs
+        self._clock = clock
+        self._must_pause = must_pause
+        self._previous_s = 0.0
+
+    def run(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+        if not self._previous_s or not self._must_pause():
+            return self._submit(job, done)
+
+        withdraw: Callable[[], None]
+
+        def submit() -> None:
+            nonlocal withdraw
+            withdraw = self._submit(job, done)
+
+        withdraw = self._clock.callLater(min(self._previous_s, MAX_PAUSE_S), submit).cancel
+        return lambda: withdraw()
+
+    def _submit(self, job: Job[R], done: JobCallback[R]) -> Callable[[], None]:
+        began = self._clock.seconds()
+
+        def ended(result: R | None, error: BaseException | None) -> None:
+            self._previous_s = self._clock.seconds() - began
+            done(result, error)
+
+        return self._jobs.run(job, ended)
 
 
 def compactable(replica: Replica) -> list[Segment]:
@@ -106,17 +144,20 @@ class CompactionPass:
         *,
         map_bytes: int = MAP_BYTES,
         is_retry: bool = False,
+        runner: JobRunner | None = None,
         over: Callable[[], None] = lambda: None,
     ) -> None:
         """Begin a pass over the first `count` segments that are compactable.
 
         :param is_retry: the previous pass over this log did not end.
+        :param runner: see `Cleaner.work`.
         :param over: called once when the pass has ended or was given up. It must not use the log in the same call.
         """
         self._cleaner = cleaner
         self._replica = replica
         self._over: Callable[[], None] | None = over
         self._is_retry = is_retry
+        self._runner = runner
         self._compaction = replica.log.compaction
         self._before = replica.log.size_bytes
         plan = self._compaction.plan(
@@ -134,7 +175,7 @@ class CompactionPass:
         self._run(make_map(self._plan), self._mapped, self._gives_way)
 
     def _run(self, job: Job[R], then: Callable[[R], None], gives_way: Callable[[], bool] = lambda: False) -> None:
-        self._cleaner.work(self._replica, job, then, self._ended, gives_way)
+        self._cleaner.work(self._replica, job, then, self._ended, gives_way, self._runner)
 
     def _write(self, begin: Callable[[SuccessCallback], None], then: Callable[[], None]) -> None:
         """Let the log write its `cleaning` file, after the checkpoint that may be in progress."""
@@ -349,8 +390,13 @@ class CompactionRounds:
         # A pass writes down when tombstones go. That has to be late enough by the latest of the clocks, too.
         policy = due.policy._replace(tombstone_ms=due.policy.tombstone_ms + 2 * doubt_ms)
         over: Deferred[None] = Deferred()
+        runner = PausingJobs(self._cleaner.jobs, self._clock, partial(self._is_smaller_running, replica.log.size_bytes))
         begin = partial(
-            CompactionPass, map_bytes=map_bytes, is_retry=tp in self._unfinished, over=partial(over.callback, None)
+            CompactionPass,
+            map_bytes=map_bytes,
+            is_retry=tp in self._unfinished,
+            runner=runner,
+            over=partial(over.callback, None),
         )
         if self._cleaner.call_replica(replica, begin, self._cleaner, replica, due.gain.segments, now_ms, policy):
             await over
@@ -361,6 +407,10 @@ class CompactionRounds:
                 self._enqueue(tp, due)
         else:
             self._unfinished.add(tp)
+
+    def _is_smaller_running(self, log_bytes: int) -> bool:
+        """Whether a slot is in use that is too small for a log of this size."""
+        return any(SLOTS[number].max_log_bytes < log_bytes for number in self._passes)
 
     def _assess(self, tp: TopicPartition, now_ms: int) -> _Due | None:
         """Estimate the benefit of compacting a partition; None if no pass is due on this node."""

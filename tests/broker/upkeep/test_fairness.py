@@ -79,6 +79,31 @@ class CompactionTests(SteppedCase):
         self.run_jobs()
         self.assertEqual([each.log.compacted for each in large], [80, 80])
 
+    def pause_a_large_pass(self):
+        """Begin passes over a large and a small log, and let the first step of the large one take 0.1 s."""
+        large = self.create("large", 40)
+        self.patch(compaction, "SLOTS", (SLOTS[0], SLOTS[1]._replace(max_log_bytes=large.log.size_bytes - 1)))
+        small = [self.create(f"t{number}") for number in range(3)]
+        self.node.maintain()
+        self.node.clock.advance(0.1)
+        self.run_jobs()
+        return large, small
+
+    def test_small_logs_do_not_wait_for_long_steps(self):
+        """If this failed, each job of a small log would wait for a large log's batch, and 1,000 would take minutes."""
+        large, small = self.pause_a_large_pass()
+        self.assertEqual([each.log.compacted for each in (large, *small)], [0, 4, 4, 4])
+        self.node.clock.advance(0.11)
+        self.run_jobs()
+        self.assertEqual(large.log.compacted, 80)
+
+    def test_a_log_is_deleted_while_its_pass_pauses(self):
+        """If this failed, a job would read the files of a deleted log, or its slot would stay in use."""
+        self.pause_a_large_pass()
+        self.node.result(self.node.cluster.submit, DeleteTopic("large"))
+        self.node.maintain()
+        self.assertEqual((self.steps.jobs, self.backlog("compaction")), ([], 0))
+
     def test_delete_records_does_not_wait_for_a_pass(self):
         """If this failed, a client would wait for the compaction of its own log, or of another."""
         large, other = self.create("large", 40), self.create("other", cleanup_policy="delete")
