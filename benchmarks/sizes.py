@@ -16,6 +16,14 @@ tries the largest counts of docs/limits.md on one node, at a tenth and at their 
 refusal of one more. It reports the node's CPU time, the growth of its memory, and its longest turn in CPU time.
 Recording the turns is part of the CPU time. The exit status is 1 if a count fails, or costs more than twelve times its
 tenth. All counts together need 3 GB of memory.
+
+    python benchmarks/sizes.py backlogs [--figures compaction,removal,lag] [--scale 0.1]
+
+measures background work on one node. The exit status is 1 if a figure misses its goal.
+
+    compaction   the time until 1,000 small due logs are compacted, beside a log of 340 MB; goal: 120 s
+    removal      the time from a topic's creation to its first write, while 20 GB are removed; goal: 1 s
+    lag          the age of the oldest lag of 100,000 offsets, in a scrape every 15 s; goal: 60 s
 """
 
 from __future__ import annotations
@@ -36,6 +44,7 @@ from threading import Event, Thread
 from urllib.request import Request, urlopen
 
 from many_partitions import PATIENCE_S, cpu_s
+from peers.limits.backlogs import FIGURES, measure_backlogs
 from peers.limits.report import try_limits
 from peers.limits.trials import TRIALS
 
@@ -393,14 +402,19 @@ if __name__ == "__main__":
         "connections": (connections, 5000),
     }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("what", choices=[*SIZES, "limits"])
+    parser.add_argument("what", choices=[*SIZES, "limits", "backlogs"])
     parser.add_argument("--size", type=int)
     parser.add_argument("--counts", default=",".join(TRIALS), help="for limits; default: %(default)s")
-    parser.add_argument("--scale", default=1.0, type=float, help="for limits: multiplies the counts")
+    parser.add_argument("--figures", default=",".join(FIGURES), help="for backlogs; default: %(default)s")
+    parser.add_argument("--scale", default=1.0, type=float, help="for limits and backlogs: multiplies the counts")
     given = parser.parse_args()
     if given.what == "limits":
         if given.size or not 0.01 <= given.scale <= 1 or not set(given.counts.split(",")) <= TRIALS.keys():
             parser.error(f"limits takes a --scale from 0.01 to 1, and these --counts: {', '.join(TRIALS)}")
         sys.exit(0 if try_limits(given.counts.split(","), given.scale) else 1)
+    if given.what == "backlogs":
+        if given.size or not 0.01 <= given.scale <= 1 or not set(given.figures.split(",")) <= FIGURES.keys():
+            parser.error(f"backlogs takes a --scale from 0.01 to 1, and these --figures: {', '.join(FIGURES)}")
+        sys.exit(0 if measure_backlogs(given.figures.split(","), given.scale) else 1)
     measure, usual = SIZES[given.what]
     measure(given.size or usual)

@@ -57,6 +57,11 @@ def wait_until(what: str, check: Callable[[], object]) -> None:
     eventually(what, lambda: check() or time.sleep(POLL_S), TIMEOUT_S)
 
 
+def print_heading(title: str) -> None:
+    """Print the heading for the lines of `MeasuredNode.step`."""
+    print(f"{title:36}{'s':>7}{'CPU s':>8}{'MB':>7}{'turn ms':>9}  cause of that turn", flush=True)
+
+
 class MeasuredNode:
     """A running node, which `stack` stops. Each step prints a line."""
 

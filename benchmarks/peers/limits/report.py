@@ -9,7 +9,7 @@ from math import ceil
 from nebula import native
 from nebula.model import NebulaError
 from nebula.platforms import raise_open_files
-from peers.limits.node import Cost, MeasuredNode, TrialFailed
+from peers.limits.node import Cost, MeasuredNode, TrialFailed, print_heading
 from peers.limits.trials import TRIALS
 
 MAX_GROWTH = 12
@@ -21,7 +21,7 @@ MIN_CPU_S, MIN_MEMORY_MB = 0.1, 5.0
 def measure(name: str, count: int) -> Cost:
     """Run a trial on a new node. Return the CPU time of all steps, the most memory and the longest turn."""
     trial = TRIALS[name]
-    print(f"{f'{name}: {count:,}':36}{'s':>7}{'CPU s':>8}{'MB':>7}{'turn ms':>9}  cause of that turn", flush=True)
+    print_heading(f"{name}: {count:,}")
     with ExitStack() as stack:
         node = MeasuredNode(stack, trial.is_secured)
         trial.run(node, count, count == trial.limit)

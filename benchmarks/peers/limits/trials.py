@@ -40,6 +40,11 @@ def production(topic: str, indexes: Iterable[int], batch: bytes) -> Body:
     return {"acks": -1, "timeout_ms": TIMEOUT_MS, "topic_data": [{"name": topic, "partition_data": rows}]}
 
 
+def commit_at_start(group: str, partitions: int) -> Body:
+    rows = [{"partition_index": index, "committed_offset": 0} for index in range(partitions)]
+    return {"group_id": group, "generation_id_or_member_epoch": -1, "topics": [{"name": "t0", "partitions": rows}]}
+
+
 def wait_for_offsets(node: MeasuredNode, sizes: dict[str, int], offset: int) -> None:
     """Wait until all partitions of these topics have a leader, and this last stable offset."""
     for name, count in sizes.items():
@@ -291,10 +296,6 @@ def subjects(node: MeasuredNode, count: int, is_limit: bool) -> None:
 
 
 def offsets(node: MeasuredNode, count: int, is_limit: bool) -> None:
-    def commit(group: str, size: int) -> Body:
-        rows = [{"partition_index": index, "committed_offset": 0} for index in range(size)]
-        return {"group_id": group, "generation_id_or_member_epoch": -1, "topics": [{"name": "t0", "partitions": rows}]}
-
     def has_all_lags() -> bool:
         time.sleep(5)
         lines = node.http("GET", "/metrics").decode().splitlines()
@@ -306,13 +307,13 @@ def offsets(node: MeasuredNode, count: int, is_limit: bool) -> None:
     groups = [f"g{number}" for number in range(ceil(count / size))]
     wait_for_coordinators(node, [*groups, "more"])
     with node.step("commit, 100 for each group"):
-        call_all(node.connect(10), "OffsetCommit", 7, (commit(group, size) for group in groups))
+        call_all(node.connect(10), "OffsetCommit", 7, (commit_at_start(group, size) for group in groups))
     with node.step("scrape until all have a lag"):
         wait_until("all groups have a lag", has_all_lags)
     with node.step("restart", restarts=True):
         wait_for_coordinators(node, [*groups, "more"])
     if is_limit:
-        node.call("OffsetCommit", 7, commit("more", size))
+        node.call("OffsetCommit", 7, commit_at_start("more", size))
         wait_until("a problem counts the group", lambda: b"the lag of 1 group" in node.http("GET", "/api/cluster"))
 
 

@@ -16,3 +16,9 @@ class LimitTests(SynchronousTestCase):
         output = run([sys.executable, str(BENCHMARKS / "sizes.py"), "limits", "--scale", "0.01"], seconds=900)[0]
         summary = output.decode().rpartition("\n\n")[2].splitlines()[1:]
         self.assertEqual([line.split()[-1] for line in summary], ["ok"] * 12)
+
+    def test_every_backlog_at_a_small_size(self):
+        """If this failed, nothing would measure whether compaction, removal and lag keep up."""
+        output = run([sys.executable, str(BENCHMARKS / "sizes.py"), "backlogs", "--scale", "0.01"], seconds=300)[0]
+        summary = output.decode().rpartition("\n\n")[2].splitlines()[1:]
+        self.assertEqual([line.split()[-1] for line in summary], ["ok"] * 3)
