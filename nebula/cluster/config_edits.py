@@ -33,7 +33,7 @@ OPERATIONS = ("set", "delete", "append", "subtract")
 """The operations of IncrementalAlterConfigs, in the order of their numbers."""
 
 TOPIC_NAMES = {each.broker: name for name, each in DEFINITIONS.items() if each.broker}
-"""Broker config -> the topic config that it gives the default of."""
+"""For each broker config, the topic config whose default it sets."""
 INHERITED = tuple(sorted(name for name, each in DEFINITIONS.items() if each.copied))
 """The configs that are copied with a topic even if it has them from a default,
 such as a line in Kafka's server.properties."""
@@ -107,7 +107,7 @@ CLUSTER: dict[str, Definition] = {
 def apply_edits(
     current: Mapping[str, str], edits: Iterable[Edit], known: Mapping[str, Definition] = DEFINITIONS
 ) -> dict[str, str]:
-    """The configs after `edits`. If one edit is wrong, none is made.
+    """Return the configs after `edits`. If one edit is invalid, none is applied.
 
     :raises BadConfig: a name or operation is unknown, a value is not valid, or a list operation is for another type.
     """
@@ -141,12 +141,12 @@ def pause_end_edits(before: Mapping[str, str], after: Mapping[str, str], now_ms:
 def _edit_list(definition: Definition, current: str, operation: str, value: str) -> str:
     if definition.type != "list":
         raise BadConfig(f"Can't {operation.upper()} to key {definition.name} because its type is not LIST.")
-    have, given = ([word.strip() for word in text.split(",") if word.strip()] for text in (current, value))
+    items, given = ([word.strip() for word in text.split(",") if word.strip()] for text in (current, value))
     if operation == "append":
-        have += [word for word in given if word not in have]
+        items += [word for word in given if word not in items]
     else:
-        have = [word for word in have if word not in given]
-    text = ",".join(have)
+        items = [word for word in items if word not in given]
+    text = ",".join(items)
     return definition.plain(text) if text else text
 
 
@@ -159,9 +159,9 @@ def validate_topic(
     As in Kafka, a later default can contradict a topic. Such a topic must still be restored, mirrored and fenced, so
     a copy may have the contradiction, and a change of other configs may keep it.
 
-    :param level: the cluster's finalized one.
+    :param level: the cluster's finalized level.
     :param before: the topic's configs, or those that Nebula presets for a new schedule topic.
-    :raises BadConfig: they do, or some node may not know one.
+    :raises BadConfig: the configs are contradictory, or some node may not know one.
     """
     check_level(configs, level)
     is_copy = any(each.get(RESTORING) == "true" or each.get("nebula.mirror") for each in (configs, before or {}))

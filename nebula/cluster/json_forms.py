@@ -38,12 +38,15 @@ def _reader(kind: Any) -> Callable[[Any], Any]:
     if not (is_dataclass(kind) or issubclass(kind, tuple)):
         return kind  # a number, a text, or a member of an enumeration
     make: Any = kind
-    fields, whole = {name: _reader(hint) for name, hint in get_type_hints(kind).items()}, not is_dataclass(kind)
+    fields, is_named_tuple = (
+        {name: _reader(hint) for name, hint in get_type_hints(kind).items()},
+        not is_dataclass(kind),
+    )
 
     def read_fields(given: Any) -> Any:
-        if isinstance(given, dict) and not whole:
+        if isinstance(given, dict) and not is_named_tuple:
             return make(**{name: read(given[name]) for name, read in fields.items() if name in given})
-        strict = whole or len(given) > len(fields)
+        strict = is_named_tuple or len(given) > len(fields)
         return make(*[read(each) for read, each in zip(fields.values(), given, strict=strict)])
 
     return read_fields

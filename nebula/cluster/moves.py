@@ -1,6 +1,6 @@
-"""Reassignment of replicas: how a partition's row changes when a reassignment begins, is given up, or ends.
+"""Reassignment of replicas: how a partition's row changes when a reassignment begins, is cancelled, or ends.
 
-The row only says where the replicas shall be. The group's leader changes its members one at a time
+The row only names the target. The group's leader changes its members one at a time
 (`broker/control/replica_mover.py`), and reports the end with FinishReassign. Until then `hosts` names every node
 that may have files.
 """
@@ -29,7 +29,7 @@ def given_up(info: PartitionPlacement) -> PartitionPlacement:
 
 
 def reached(info: PartitionPlacement, goal: tuple[NodeName, ...]) -> PartitionPlacement | None:
-    """The group's members are the nodes of `goal` now. Returns None if the partition has another goal by now.
+    """Finish the reassignment to `goal`. Return None if the partition has another goal by now.
 
     The founders are forgotten here.
     A node that makes a replica from now on may have had one before, and must not begin as a founding voter again.
@@ -45,5 +45,5 @@ def adding(info: PartitionPlacement) -> tuple[NodeName, ...]:
 
 
 def removing(info: PartitionPlacement) -> tuple[NodeName, ...]:
-    """Replicas that a reassignment takes away."""
+    """The replicas that a reassignment in progress is removing."""
     return tuple(name for name in info.replicas if name not in info.target) if info.target else ()

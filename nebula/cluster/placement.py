@@ -1,8 +1,8 @@
-"""Where replicas go: evenly, leaders first, with no randomness;
-and those of one partition to different machines and racks while that is possible.
+"""Replica placement. It is deterministic, and balances leaders first and then replicas.
+The replicas of one partition go to different machines and racks as far as possible.
 
 Racks are given by node. A machine that names none is a rack of its own. Nodes' names say which of them are worker nodes
-of one machine (`nebula.supervisor.names`); where nodes are given by number, `machines` says it.
+of one machine (`nebula.supervisor.names`); where nodes are given by number, `machines` maps them to machines.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ def _domains(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[
 def _sharing(racks: Mapping[Any, str], machines: Mapping[Any, str]) -> Callable[[Any, Iterable[Any]], list[bool]]:
     """Return a function that tells whether a node shares its machine, and whether it shares its rack,
     with any of some others."""
-    where = cache(_domains(racks, machines))
+    domains_of = cache(_domains(racks, machines))
 
     def shared(node: int | str, others: Iterable[int | str]) -> list[bool]:
-        taken = {domain for each in others for domain in enumerate(where(each))}
-        return [domain in taken for domain in enumerate(where(node))]
+        taken = {domain for each in others for domain in enumerate(domains_of(each))}
+        return [domain in taken for domain in enumerate(domains_of(node))]
 
     return shared
 
@@ -54,17 +54,17 @@ def choose(
     chosen: Sequence[N] = (),
     machines: Mapping[N, str] = NO_MACHINES,
 ) -> list[N]:
-    """`count` of the nodes, the first ones, but each from the machine that has fewest of those chosen before it,
-    and among such machines from the rack that has fewest."""
-    left: list[N] = list(nodes)
+    """Choose `count` nodes. Each is from the machine with the fewest chosen nodes, and among such machines from the
+    rack with the fewest. The order of `nodes` breaks ties."""
+    candidates: list[N] = list(nodes)
     found: list[N] = []
-    where = _domains(racks, machines)
-    taken = Counter(domain for each in chosen for domain in enumerate(where(each)))
-    for _ in range(min(count, len(left))):
-        best = min(left, key=lambda each: [taken[domain] for domain in enumerate(where(each))])
-        left.remove(best)
+    domains_of = _domains(racks, machines)
+    counts = Counter(domain for each in chosen for domain in enumerate(domains_of(each)))
+    for _ in range(min(count, len(candidates))):
+        best = min(candidates, key=lambda each: [counts[domain] for domain in enumerate(domains_of(each))])
+        candidates.remove(best)
         found.append(best)
-        taken.update(enumerate(where(best)))
+        counts.update(enumerate(domains_of(best)))
     return found
 
 
@@ -89,31 +89,33 @@ def place(
 ) -> tuple[tuple[NodeName, ...], ...]:
     """The replicas of each partition, preferred leader first.
 
-    `load` says how many partitions each node leads already. A partition's leader is the node that leads fewest at that
-    moment, and its followers are the nodes with fewest replicas of this topic. Ties are decided by the order of
-    `nodes`, turned by one for each round of partitions. So the followers of one leader are not always the same nodes,
+    `load` says how many partitions each node leads already. A partition's leader is the node that leads the fewest so
+    far, and its followers are the nodes with the fewest replicas of this topic. Ties are decided by the order of
+    `nodes`, rotated by one for each round of partitions. So the followers of one leader are not always the same nodes,
     which would otherwise take over all its work if it died.
 
     :raises ValueError: `rf` is not between 1 and the number of nodes.
     """
     if not 1 <= rf <= len(nodes):
         raise ValueError(f"replication factor {rf} is invalid for {len(nodes)} nodes")
-    leads = {name: load.get(name, 0) for name in nodes}
-    holds = dict.fromkeys(nodes, 0)
+    leader_counts = {name: load.get(name, 0) for name in nodes}
+    replica_counts = dict.fromkeys(nodes, 0)
     placed = []
 
     @cache
-    def ring(leader: NodeName, turned: int) -> list[NodeName]:
-        start = (nodes.index(leader) + 1 + turned) % len(nodes)
+    def ring(leader: NodeName, rotation: int) -> list[NodeName]:
+        start = (nodes.index(leader) + 1 + rotation) % len(nodes)
         return [name for name in (*nodes[start:], *nodes[:start]) if name != leader]
 
     chosen = cache(lambda leader, *others: (leader, *choose(others, rf - 1, racks, (leader,))))
     for index in range(partitions):
-        leader = nodes[min(zip(leads.values(), holds.values(), range(len(nodes)), strict=True))[2]]
-        replicas = chosen(leader, *sorted(ring(leader, index // len(nodes) % len(nodes)), key=holds.__getitem__))
-        leads[leader] += 1
+        leader = nodes[min(zip(leader_counts.values(), replica_counts.values(), range(len(nodes)), strict=True))[2]]
+        replicas = chosen(
+            leader, *sorted(ring(leader, index // len(nodes) % len(nodes)), key=replica_counts.__getitem__)
+        )
+        leader_counts[leader] += 1
         for name in replicas:
-            holds[name] += 1
+            replica_counts[name] += 1
         placed.append(replicas)
     return tuple(placed)
 
@@ -126,10 +128,10 @@ def plan_drain(
     racks: Mapping[N, str] = NO_RACKS,
     machines: Mapping[N, str] = NO_MACHINES,
 ) -> tuple[dict[P, list[N]], list[P]]:
-    """The new nodes of each partition that `node` has: in its stead the one with the fewest replicas;
-    and the partitions for which no node is left.
+    """Plan to move each replica of `node` to the node with the fewest replicas.
+    Return the new replicas by partition, and the partitions for which no other node is left.
 
-    With `fewer`, these are kept by the nodes that have them.
+    :param fewer: let such a partition continue with its other replicas, if it has any.
     """
     load = Counter(dict.fromkeys(others, 0))
     load.update(each for nodes in known.values() for each in nodes if each in load)
@@ -141,9 +143,9 @@ def plan_drain(
         free = [each for each in load if each not in nodes]
         if free:
             free.sort(key=lambda each: (load[each], each))
-            (to,) = choose(free, 1, racks, [n for n in nodes if n != node], machines)
-            load[to] += 1
-            moves[tp] = [to if each == node else each for each in nodes]
+            (successor,) = choose(free, 1, racks, [each for each in nodes if each != node], machines)
+            load[successor] += 1
+            moves[tp] = [successor if each == node else each for each in nodes]
         elif fewer and len(nodes) > 1:
             moves[tp] = [each for each in nodes if each != node]
         else:

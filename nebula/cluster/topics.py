@@ -1,4 +1,4 @@
-"""TopicManager: the topics, as the commands in the controller's log have made them."""
+"""TopicManager: the topics that the commands in the controller's log have created."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def collision_key(name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class PartitionPlacement:
-    """Where one partition's replicas are, and where they shall be."""
+    """Where one partition's replicas are, and where a reassignment is moving them."""
 
     group: GroupID
     replicas: tuple[NodeName, ...]
@@ -64,7 +64,7 @@ class PartitionPlacement:
     target: tuple[NodeName, ...] = ()
     """The goal of the reassignment in progress; empty if there is none."""
     leaving: tuple[NodeName, ...] = ()
-    """Nodes that an abandoned reassignment brought in, and that still have to go."""
+    """The nodes that a cancelled reassignment has added, and that are still to be removed."""
     term: Term = 0
     """The term that the partition's first leader must exceed."""
 
@@ -143,12 +143,12 @@ class TopicManager:
         self.topics: dict[str, Topic] = {}
         self.by_id: dict[str, Topic] = {}
         self.by_group: dict[GroupID, tuple[str, int]] = {}
-        """Raft group -> its partition, as topic and number."""
+        """The topic and partition number of each Raft group."""
         self.defaults: Mapping[str, str] = {}
         """The cluster-wide defaults, under the names of topic configs."""
         self.leads: Counter[NodeName] = Counter()
-        """How many partitions each node is to lead."""
-        self._keys: dict[str, str] = {}
+        """The number of partitions whose preferred leader each node is."""
+        self._by_collision_key: dict[str, str] = {}
         self._level = FIRST
         self.ordinary: set[str] = set()
         """The IDs of the topics that are no schedule topics despite their names. Empty below the level
@@ -161,7 +161,7 @@ class TopicManager:
 
     def colliding(self, name: str) -> str | None:
         """An existing topic whose name differs from `name` only in '.' and '_', if there is one."""
-        return self._keys.get(collision_key(name))
+        return self._by_collision_key.get(collision_key(name))
 
     def add(self, topic: Topic) -> None:
         """Add or replace `topic`, with its own configs over the cluster's."""
@@ -171,7 +171,7 @@ class TopicManager:
         self.leads.subtract(_count_preferred_leaders(before.partitions if before is not None else ()))
         self.leads.update(_count_preferred_leaders(topic.partitions))
         self._put(topic, topic.partitions, topic.own)
-        self._keys[collision_key(topic.name)] = topic.name
+        self._by_collision_key[collision_key(topic.name)] = topic.name
         for index, info in enumerate(topic.partitions):
             self.by_group[info.group] = topic.name, index
 
@@ -243,7 +243,7 @@ class TopicManager:
         self.leads.subtract(_count_preferred_leaders(topic.partitions))
         del self.by_id[topic.topic_id]
         self.ordinary.discard(topic.topic_id)
-        del self._keys[collision_key(name)]
+        del self._by_collision_key[collision_key(name)]
         for info in topic.partitions:
             del self.by_group[info.group]
         return topic

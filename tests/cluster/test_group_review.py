@@ -9,7 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups import Cause, GroupError, JoinRequest, JoinResult, RebalanceLog
 from nebula.cluster.groups.classic.member import topics_of
-from nebula.cluster.groups.rebalances import MAX_REBALANCES, NOTES, OF_ONE_GROUP
+from nebula.cluster.groups.rebalances import MAX_GROUP_REBALANCES, MAX_NOTES, MAX_REBALANCES
 from nebula.wire import errors
 from tests.cluster.group_story import Story
 from tests.cluster.outcomes import asked, code, codes, refusal
@@ -257,17 +257,17 @@ class MemoryTests(SynchronousTestCase):
         for count in range(MAX_REBALANCES + 10):
             log.begin("noisy", count, 1, Cause.OTHER, "c", float(count))
         self.assertEqual(log.newest("quiet")[0].text, "member c-7 sent no heartbeat for 10.2 s")
-        self.assertEqual(len(log.newest("noisy", 1000)), OF_ONE_GROUP)
+        self.assertEqual(len(log.newest("noisy", 1000)), MAX_GROUP_REBALANCES)
 
     def test_begin_and_end_are_heard(self) -> None:
         """Broken: the node's log does not say when a group stood still."""
         heard: list[tuple[str, float | None]] = []
         log = RebalanceLog(lambda row: heard.append((row.text, row.over)))
         row = log.begin("g", 1, 1, Cause.OTHER, "c", 1.0)
-        for _ in range(NOTES + 3):
+        for _ in range(MAX_NOTES + 3):
             row.note("n")
         log.end(row, 1, 3.0)
-        self.assertEqual((heard, len(row.notes)), ([("c", None), ("c", 3.0)], NOTES))
+        self.assertEqual((heard, len(row.notes)), ([("c", None), ("c", 3.0)], MAX_NOTES))
 
 
 class SubscriptionTests(SynchronousTestCase):

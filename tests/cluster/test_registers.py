@@ -212,7 +212,7 @@ class AccessTests(StateTestCase):
 
     def test_token_limits_and_expiry(self):
         """If this failed, tokens would be unbounded in number or lifetime, or a valid one would be dropped."""
-        self.patch(tokens, "MAX_EACH", 1)
+        self.patch(tokens, "MAX_TOKENS_PER_OWNER", 1)
         self.patch(tokens, "MAX_TOKENS", 2)
         self.apply(token("a"))
         self.assert_refused(token("b", made_ms=99))
@@ -223,7 +223,7 @@ class AccessTests(StateTestCase):
 
     def test_an_ended_token_makes_room(self):
         """If this failed, an owner's count would keep tokens that have ended, and nodes could disagree on a refusal."""
-        self.patch(tokens, "MAX_EACH", 1)
+        self.patch(tokens, "MAX_TOKENS_PER_OWNER", 1)
         self.apply(token("a"), tokens.EndToken("a", 10, 0), token("b", made_ms=10), tokens.EndToken("b", 0, 0))
         self.apply(token("c"), SetCredential("u", "a", 1, "", "", ""), DropCredential("u", "a"), token("d"))
         self.apply(tokens.EndToken("d", 150, 0))

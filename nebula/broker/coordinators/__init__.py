@@ -5,14 +5,14 @@ Each partition of such a topic is a shard. The partition's leader loads the shar
 it when it loses leadership.
 
 - `shard`: that lifecycle, and which keys this node serves. Each state machine's subclass interprets the records
-  (`Shard.take_up`) and handles the loss of leadership (`Shard.abandon`).
+  (`Shard.load_record`) and handles the loss of leadership (`Shard.abandon`).
 - `consumer_groups`: the groups that this node coordinates; the entry point of the group APIs.
 - `group_limits`: their limits and default configs.
 - `transaction_coordinators`: the state machine of transactional IDs (`nebula.cluster.transactions`); the entry point of
   the transaction APIs.
 - `transaction_markers`: sends transaction markers to partition leaders, and writes them to this node's partitions.
 - `transaction_shard`: one shard of transactional IDs, and which of their changes are logged.
-- `verified_partitions`: what coordinators have told this node about open transactions.
+- `verified_partitions`: the partitions of open transactions, as their coordinators have reported them.
 - `coalescing`: one commit or peer call for many concurrent requests.
 - `share_states`: the share partition state that survives leader changes, and the requests to its owners.
 - `share_state_shard`: the owner of such states. `share_group_states`: initializes and deletes them for a group.

@@ -25,7 +25,7 @@ from nebula.model import GroupID, NodeName, Offset, Term
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
 MarkerRow = tuple[str, int, int, int, bool, int]
-"""Topic, partition, producer id, epoch, whether the transaction counts, and the coordinator's epoch."""
+"""Topic, partition, producer id, epoch, whether the transaction is committed, and the coordinator's epoch."""
 AddressedMarker = tuple[str, int, int, int, bool, int, Term]
 """The fields of a `MarkerRow`, and the only term of its partition in which it may be written."""
 PartitionList = list[TransactionPartition]
@@ -79,7 +79,7 @@ def list_open_partitions(shard: int, producer_ids: list[int], /) -> list[tuple[s
 StateRow = Sequence[Any]
 """The three fields of a state's key, and the arguments of the operation."""
 StateResult = tuple[int, Any]
-"""Kafka's error code, and the state as a list."""
+"""Kafka's error code, and the fields of the state."""
 
 
 @peer_call(
@@ -117,7 +117,7 @@ def request_queue_demand(group: str, /) -> None:
 # ── the positions of groups ───────────────────────────────────────────────────────────────────────────────────────────
 
 LagQuestion = Sequence[tuple[str, int, Offset]]
-"""Rows of (topic, partition, committed offset)."""
+"""The topic, partition and committed offset of each position whose lag is requested."""
 LagResult = list[tuple[Offset, float, Offset] | None]
 """For each row: (end, seconds since the first unconsumed record was appended, start),
 or None if another node leads the partition."""

@@ -3,7 +3,7 @@
 Each coordinator knows only its own groups, and each node only some share group states. So all nodes are queried, and
 retention uses only their responses. If no node responds for some partition of the internal topics, the result is
 unknown, and rule 3 of `nebula.cluster.cleaning` applies. A commit made after the responses is missed: if a group
-rewinds at that very moment, the records there may be deleted.
+rewinds just then, the records there may be deleted.
 
 A node may become a partition's leader while the responses are in flight. It did not ask about that partition, so the
 result for it is unknown.
@@ -37,12 +37,12 @@ from nebula.model import TopicPartition
 class ConsumedOffsets:
     """The merged responses of all nodes."""
 
-    def __init__(self, partitions: int, question: GroupNeedsQuery, states: int = 0) -> None:
+    def __init__(self, partitions: int, query: GroupNeedsQuery, states: int = 0) -> None:
         """`partitions` and `states` are the partition counts of the offsets topic and the share state topic. Each
         partition must be covered.
         """
         self._missing = set(range(-states, partitions))
-        self._asked = {(idle_ms, topic) for idle_ms, topics in question for topic in topics}
+        self._queried = {(idle_ms, topic) for idle_ms, topics in query for topic in topics}
         self._floors: dict[tuple[int, str, int], tuple[int | None, int]] = {}
         self._queues: dict[tuple[str, int], dict[str, QueuePosition]] = {}
 
@@ -51,8 +51,8 @@ class ConsumedOffsets:
         for idle_ms, topic, partition, live, every in response["rows"]:
             key = idle_ms, topic, partition
             known_live, known_every = self._floors.get(key, (live, every))
-            lives = [offset for offset in (live, known_live) if offset is not None]
-            self._floors[key] = min(lives, default=None), min(every, known_every)
+            live_offsets = [offset for offset in (live, known_live) if offset is not None]
+            self._floors[key] = min(live_offsets, default=None), min(every, known_every)
         for topic, partition, group, start, settled in response.get("queues", ()):
             self._queues.setdefault((topic, partition), {})[group] = QueuePosition(group, start, settled)
 
@@ -63,7 +63,7 @@ class ConsumedOffsets:
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets:
         """The offsets that groups still need in one partition.
         A consumer group is live if it has members or committed within `idle_ms`, and a share group always."""
-        if self._missing or (idle_ms, tp.topic) not in self._asked:
+        if self._missing or (idle_ms, tp.topic) not in self._queried:
             return NeededOffsets(False)
         return NeededOffsets(True, *self._floors.get((idle_ms, tp.topic, tp.partition), (None, None)))
 
@@ -80,33 +80,33 @@ class ConsumedRounds:
         self._links = links
         self._clock = clock
 
-    async def ask(self, question: GroupNeedsQuery) -> ConsumedOffsets:
-        """Query all nodes for the consumed offsets of the topics in `question`."""
+    async def ask(self, query: GroupNeedsQuery) -> ConsumedOffsets:
+        """Query all nodes for the consumed offsets of the topics in `query`."""
         groups, states = (
             len(topic.partitions) if topic is not None else 0 for topic in map(self._cluster.topic, (TOPIC, STATES))
         )
-        consumed = ConsumedOffsets(groups, question, states)
-        if question and groups:
-            consumed.add(await self.here(question))
-            calls = [self._links.peer_calls.ask(name, find_consumed_offsets, question) for name in self._links.hellos()]
-            for fine, response in await DeferredList(calls, consumeErrors=True):
-                if fine:
+        consumed = ConsumedOffsets(groups, query, states)
+        if query and groups:
+            consumed.add(await self.here(query))
+            calls = [self._links.peer_calls.ask(name, find_consumed_offsets, query) for name in self._links.hellos()]
+            for succeeded, response in await DeferredList(calls, consumeErrors=True):
+                if succeeded:
                     consumed.add(response)
         return consumed
 
-    async def here(self, question: GroupNeedsQuery) -> ConsumedResponse:
+    async def here(self, query: GroupNeedsQuery) -> ConsumedResponse:
         """This node's response to a query.
         With an outdated cluster state it would overlook the groups of newer topics."""
         if not await self._cluster.confirm_state():
             return {"covered": [], "rows": []}
         shards, states = self._coordinators.shards(), self._states.shards()
         rows: list[FloorRow] = []
-        for idle_ms, topics in question:
+        for idle_ms, topics in query:
             wanted = set(topics)
             for (topic, partition), floor in (await self._floors(idle_ms, shards)).items():
                 if topic in wanted:
                     rows.append((idle_ms, topic, partition, floor.live, floor.every))
-        idle_times = {topic: idle_ms for idle_ms, topics in question for topic in topics}
+        idle_times = {topic: idle_ms for idle_ms, topics in query for topic in topics}
         queues = [row for shard in states for row in await self._queue_rows(idle_times, shard)]
         rows += [(idle_times[topic], topic, partition, start, start) for topic, partition, _group, start, _ in queues]
         covered = [
@@ -133,8 +133,8 @@ class ConsumedRounds:
         for shard in shards:
             # This comes first, so that a partition whose first commit arrives between the scans is in one of them.
             await self._add_unstarted(shard, since_ms, found)
-            for some in group_chunks(list(shard.groups.values())):
-                consumed_floors(some, since_ms, self._cluster.is_current_topic, found)
+            for chunk in group_chunks(list(shard.groups.values())):
+                consumed_floors(chunk, since_ms, self._cluster.is_current_topic, found)
                 await pause(self._clock)
         return found
 
@@ -146,10 +146,11 @@ class ConsumedRounds:
         pace = TimedPace(Turns(self._clock))
         for group in list(shard.groups.values()):
             is_live = group.live or not group.commits or any(row.time_ms >= since_ms for row in group.offsets.values())
-            holds = is_live and needs_unstarted(group)
+            is_needed = is_live and needs_unstarted(group)
             for partitions in unstarted_partitions(group, self._cluster):
                 async for tp in pace.through(partitions, 4):
-                    floors[tp] = Floor(0 if holds else floors[tp].live if tp in floors else None, 0)
+                    others_need = floors[tp].live if tp in floors else None
+                    floors[tp] = Floor(0 if is_needed else others_need, 0)
                 if pace.spend(5):
                     await pace.rest()
             if pace.spend(5 + len(group.offsets)):

@@ -66,7 +66,7 @@ AnyGroup = Group | AssignedGroup[Any, Any, Any]
 T = TypeVar("T")
 NewGroup = TypeVar("NewGroup", bound=AnyGroup)
 SHARE_SETTINGS = ShareGroupSettings()
-GROUP = 1_000
+GROUP_OVERHEAD_BYTES = 1_000
 """The measured memory overhead of a group in bytes, excluding its members and offsets."""
 MAX_BYTES_FOR_NEW_GROUPS = 512 << 20
 """A node creates no new groups while its groups use more memory than this: 350,000 groups with one offset each. Expiry
@@ -75,17 +75,14 @@ keeps a cluster far below that.
 MAX_GROUPS_BYTES = 1 << 30
 """The memory limit up to which existing groups may still grow, so that a flood of new groups does not stop them."""
 
-MEMBERS = 64 << 20
+MAX_MEMBERS_BYTES = 64 << 20
 """The memory budget for members of all groups: 40,000 at 700 bytes each. Beyond it, only addresses below their fair
 share may join. One address gets at most half, so that a client with many half-megabyte members cannot lock others out.
 """
 
 
 class GroupShard(Shard):
-    """The consumer groups of one partition of ``__consumer_offsets``.
-
-    The `Host` of its groups.
-    """
+    """The consumer groups of one partition of ``__consumer_offsets``. The shard is the host of these groups."""
 
     def __init__(self, owner: GroupShards, index: int, replica: Replica) -> None:
         super().__init__(index, replica, owner.wall_ms)
@@ -102,7 +99,7 @@ class GroupShard(Shard):
         """
         self._epochs = EpochHistory(owner.rebalances)
         self._in_transactions: dict[int, set[str]] = {}
-        """Producer id → the groups with offsets in its open transaction."""
+        """For each producer ID, the groups with offsets in its open transaction."""
         self.rebalances = owner.rebalances
         self.settings = owner.settings
         self.consumer_settings = owner.consumer_settings
@@ -116,41 +113,43 @@ class GroupShard(Shard):
             ShareGroup: self.share_group,
             StreamsGroup: self.streams_group,
         }
-        """How the group of a record is found, by the kind of group that has such records."""
+        """For each kind of group, the method that finds or creates a group of that kind."""
 
     def load(self, budget: int) -> int:
-        before = self.loaded
+        was_loaded = self.loaded
         used = super().load(budget)
-        if self.loaded and not before:
+        if self.loaded and not was_loaded:
             for group in self.groups.values():
                 if isinstance(group, AssignedGroup):
                     self._epochs.remember(group)
         return used
 
-    def take_up(self, key: bytes, value: bytes) -> None:
+    def load_record(self, key: bytes, value: bytes) -> None:
         try:
-            self._take_up(key, value)
+            self._load_record(key, value)
         except GroupError as refused:  # records of both protocols; only a client can have written them
             raise DecodeError(str(refused)) from refused
 
-    def _take_up(self, key: bytes, value: bytes) -> None:
-        what = formats.read_key(key)
-        if isinstance(what, formats.OffsetKey):
+    def _load_record(self, key: bytes, value: bytes) -> None:
+        decoded = formats.read_key(key)
+        if isinstance(decoded, formats.OffsetKey):
             committed = formats.read_offset(value)
-            self.any_group(what.group).offsets.keep({(what.topic, what.partition): committed})
-        elif what is not None:
-            restore_group(self.group(what.group), formats.read_group(value), self.now())
+            self.any_group(decoded.group).offsets.keep({(decoded.topic, decoded.partition): committed})
+        elif decoded is not None:
+            restore_group(self.group(decoded.group), formats.read_group(value), self.now())
         else:
             for kind, find in self._kinds.items():
                 if (found := kind.records.decode_key(key)) is not None:
                     name, record = found
                     find(name).take_record(record, kind.records.decode_value(record.kind, value), self.now())
 
-    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
-        what = formats.read_key(key)
-        if isinstance(what, formats.OffsetKey):
+    def load_open_record(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+        decoded = formats.read_key(key)
+        if isinstance(decoded, formats.OffsetKey):
             committed = formats.read_offset(value) if value is not None else None
-            self._wait(self.any_group(what.group), producer_id, {(what.topic, what.partition): committed})
+            self._add_pending(
+                self.any_group(decoded.group), producer_id, {(decoded.topic, decoded.partition): committed}
+            )
 
     def abandon(self) -> None:
         for group in self.groups.values():
@@ -159,7 +158,7 @@ class GroupShard(Shard):
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def any_group(self, name: str) -> AnyGroup:
-        """The group, made if it is not known.
+        """The group, created if it is unknown.
 
         :raises GroupError: there are too many.
         """
@@ -167,15 +166,15 @@ class GroupShard(Shard):
         return found if found is not None else self.group(name)
 
     def group(self, name: str) -> Group:
-        """The group with the classic protocol, made if it is not known.
+        """The group with the classic protocol, created if it is unknown.
 
         :raises GroupError: there are too many, or it has members with another protocol.
         """
         found = self.groups.get(name)
-        return found if isinstance(found, Group) else self._begin(Group(name, self.settings, self))
+        return found if isinstance(found, Group) else self._register(Group(name, self.settings, self))
 
     def consumer_group(self, name: str) -> ConsumerGroup:
-        """The group with the consumer protocol, made if it is not known.
+        """The group with the consumer protocol, created if it is unknown.
         A running classic group is upgraded with its members.
 
         :raises GroupError: there are too many, or it cannot be upgraded.
@@ -187,15 +186,15 @@ class GroupShard(Shard):
             raise GroupError(errors.COORDINATOR_NOT_AVAILABLE)
         if isinstance(found, AssignedGroup):
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a consumer group.")
-        made, now = ConsumerGroup(name, self._owner.consumer_settings, self), self.now()
+        group, now = ConsumerGroup(name, self._owner.consumer_settings, self), self.now()
         if found is None or found.state == EMPTY or not self.loaded:
-            return self._begin(made)
-        members = upgraded_members(found, made, now)
-        self._begin(made, running=True).begin(members, found.generation)
-        return made
+            return self._register(group)
+        members = upgraded_members(found, group, now)
+        self._register(group, running=True).begin(members, found.generation)
+        return group
 
     def share_group(self, name: str) -> ShareGroup:
-        """The share group, made if no group has this name, or only resets have used it.
+        """The share group, created if no group has this name, or only resets have used it.
 
         :raises GroupError: there are too many, or a group of another kind has it.
         """
@@ -208,11 +207,11 @@ class GroupShard(Shard):
             and not (self.loaded and found.is_inactive and self.is_undecided(name))
         ):
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a share group.")
-        made = self._begin(ShareGroup(name, SHARE_SETTINGS, self))
-        if made.offsets:  # they stay in the log until the group's first record, which follows its start offsets
-            self._outdated[name] += [formats.offset_key(name, *tp) for tp in made.offsets]
-            made.initialize_at_offsets()
-        return made
+        group = self._register(ShareGroup(name, SHARE_SETTINGS, self))
+        if group.offsets:  # they stay in the log until the group's first record, which follows its start offsets
+            self._outdated[name] += [formats.offset_key(name, *tp) for tp in group.offsets]
+            group.initialize_at_offsets()
+        return group
 
     def is_undecided(self, name: str) -> bool:
         """Whether only resets have used this group, if it exists, so that it may still become a share group."""
@@ -222,7 +221,7 @@ class GroupShard(Shard):
         return all(row.writer in formats.RESET_WRITERS for row in found.offsets.values())
 
     def streams_group(self, name: str) -> StreamsGroup:
-        """The group of an application of Kafka Streams, made if it is not known.
+        """The group of an application of Kafka Streams, created if it is unknown.
         It takes the place of an empty classic one.
 
         :raises GroupError: there are too many, or the group is of another kind.
@@ -234,22 +233,22 @@ class GroupShard(Shard):
             raise GroupError(errors.COORDINATOR_NOT_AVAILABLE)
         if isinstance(found, AssignedGroup) or (found is not None and found.state != EMPTY):
             raise GroupError(errors.GROUP_ID_NOT_FOUND, f"Group {name} is not a streams group.")
-        return self._begin(StreamsGroup(name, self._owner.streams_settings, self))
+        return self._register(StreamsGroup(name, self._owner.streams_settings, self))
 
     def downgrade(self, group: ConsumerGroup) -> None:
         """Convert a group to the classic protocol, which all its remaining members use."""
         if self.groups.get(group.name) is group:
             body = classic_record(group, self.wall_ms())
-            made = self._begin(Group(group.name, self.settings, self), running=True)
-            restore_group(made, body, self.now())
+            classic = self._register(Group(group.name, self.settings, self), running=True)
+            restore_group(classic, body, self.now())
             if self._owner.topics.finalized(
                 STORED_DOWNGRADES
             ):  # an older coordinator would load it and never rebalance
-                self.persist(made, lambda _refused: None)
+                self.persist(classic, lambda _refused: None)
             text = "no member uses the consumer protocol any more"
-            made.prepare(Cause.OTHER, text, self.now())
+            classic.prepare(Cause.OTHER, text, self.now())
 
-    def _begin(self, group: NewGroup, *, running: bool = False) -> NewGroup:
+    def _register(self, group: NewGroup, *, running: bool = False) -> NewGroup:
         """Register a new group. It inherits the offsets of a same-named group of another protocol and,
         if `running`, its members."""
         before = self.groups.get(group.name)
@@ -272,7 +271,7 @@ class GroupShard(Shard):
                 before.forget_members()
             self._drop(before)
         self.groups[group.name] = group
-        self.nbytes += GROUP + len(group.name)
+        self.nbytes += GROUP_OVERHEAD_BYTES + len(group.name)
         if before is not None:
             group.inherit(before)
         return group
@@ -285,7 +284,7 @@ class GroupShard(Shard):
     def _drop(self, group: AnyGroup) -> None:
         if self.groups.get(group.name) is group:
             del self.groups[group.name]
-            self.nbytes -= GROUP + len(group.name) + group.nbytes
+            self.nbytes -= GROUP_OVERHEAD_BYTES + len(group.name) + group.nbytes
 
     def grown(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
         """Account for a change in a group's memory use. Deleted groups are ignored."""
@@ -298,12 +297,14 @@ class GroupShard(Shard):
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether existing groups may use `nbytes` more memory."""
-        whole = self._owner.nbytes + nbytes
-        if not client_host or whole > MAX_GROUPS_BYTES or whole <= MEMBERS // 4:
-            return whole <= MAX_GROUPS_BYTES
-        taken = self._owner.members_bytes()
-        own = taken[client_host] + nbytes
-        return own <= MEMBERS // max(2, len(taken) + 1) or (own <= MEMBERS // 2 and taken.total() + nbytes <= MEMBERS)
+        total = self._owner.nbytes + nbytes
+        if not client_host or total > MAX_GROUPS_BYTES or total <= MAX_MEMBERS_BYTES // 4:
+            return total <= MAX_GROUPS_BYTES
+        by_host = self._owner.members_bytes()
+        own = by_host[client_host] + nbytes
+        return own <= MAX_MEMBERS_BYTES // max(2, len(by_host) + 1) or (
+            own <= MAX_MEMBERS_BYTES // 2 and by_host.total() + nbytes <= MAX_MEMBERS_BYTES
+        )
 
     def tidy(self, group: AnyGroup) -> None:
         """Drop the group if it is still empty: a refused request must not leave one behind."""
@@ -330,20 +331,21 @@ class GroupShard(Shard):
 
         self.write([*((key, None) for key in outdated), *rows], stored)
 
-    def _written(self, rows: Sequence[KeyedRow], producer: ProducerEpoch | None = None) -> Deferred[None]:
+    def _write_rows(self, rows: Sequence[KeyedRow], producer: ProducerEpoch | None = None) -> Deferred[None]:
         return deferred_reply(
             lambda reply: self.write(rows, lambda code: reply(GroupError(code) if code else None), producer)
         )
 
     def heartbeat(
-        self, group: AssignedGroup[Any, Any, AnyUnit], ask: MemberHeartbeat[Any, AnyUnit]
+        self, group: AssignedGroup[Any, Any, AnyUnit], request: MemberHeartbeat[Any, AnyUnit]
     ) -> Deferred[MembershipResult[AnyUnit]]:
-        """Fire with the response once the changes that it reports are committed. :raises GroupError: (as failure) the
-        member is refused.
-        """
-        return deferred_reply(partial(group.heartbeat, ask, self.now())).addBoth(self._tidied, group)
+        """Fire with the response once the changes that it reports are committed.
 
-    def _tidied(self, outcome: T, group: AnyGroup) -> T:
+        :raises GroupError: (as failure) the member is refused.
+        """
+        return deferred_reply(partial(group.heartbeat, request, self.now())).addBoth(self._after_heartbeat, group)
+
+    def _after_heartbeat(self, outcome: T, group: AnyGroup) -> T:
         self.tidy(group)
         return outcome
 
@@ -361,13 +363,12 @@ class GroupShard(Shard):
     ) -> Deferred[None]:
         """Commit offsets of a group. They can be read once they are committed.
 
-        `producer`: they belong to its transaction, and can be read when that is committed too.
-        `rows`: the `offset_row` of each, if these are made already.
-
+        :param producer: the producer whose transaction must be committed too.
+        :param rows: the `offset_row` of each offset, if the caller has encoded them already.
         :raises GroupError: (as failure) they are not committed.
         """
-        more = group.offsets.growth(offsets)
-        if more > 0 and not self.has_space(more):
+        growth = group.offsets.growth(offsets)
+        if growth > 0 and not self.has_space(growth):
             return fail(GroupError(errors.INVALID_COMMIT_OFFSET_SIZE))
         rows = rows or [offset_row(group.name, *each) for each in offsets.items()]
         group.offsets.in_flight.update(offsets.keys())
@@ -377,7 +378,7 @@ class GroupShard(Shard):
             if producer is None:
                 group.offsets.keep(offsets)
             else:
-                self._wait(group, producer.producer_id, offsets)
+                self._add_pending(group, producer.producer_id, offsets)
 
         def refused(failure: Failure) -> None:
             group.offsets.clear_in_flight(offsets.keys())
@@ -385,9 +386,9 @@ class GroupShard(Shard):
                 raise GroupError(errors.INVALID_COMMIT_OFFSET_SIZE)
             failure.raiseException()
 
-        return self._written(rows, producer).addCallbacks(committed, refused)
+        return self._write_rows(rows, producer).addCallbacks(committed, refused)
 
-    def _wait(self, group: AnyGroup, producer_id: int, offsets: Mapping[PartitionKey, Committed | None]) -> None:
+    def _add_pending(self, group: AnyGroup, producer_id: int, offsets: Mapping[PartitionKey, Committed | None]) -> None:
         group.offsets.wait(producer_id, offsets)
         self._in_transactions.setdefault(producer_id, set()).add(group.name)
 
@@ -408,13 +409,13 @@ class GroupShard(Shard):
             return succeed(None)
         group.offsets.in_flight.update(known)
 
-        def over(failure: Failure | None) -> Failure | None:
+        def ended(failure: Failure | None) -> Failure | None:
             group.offsets.clear_in_flight(known)
             if failure is None:
                 group.offsets.drop(known)
             return failure
 
-        return self._written([(formats.offset_key(group.name, *tp), None) for tp in known]).addBoth(over)
+        return self._write_rows([(formats.offset_key(group.name, *tp), None) for tp in known]).addBoth(ended)
 
     def end_deleted(self, group: ShareGroup, topic_ids: Container[bytes]) -> int:
         """Make a share group forget the given deleted topics. Returns how many of them it had read."""
@@ -422,7 +423,7 @@ class GroupShard(Shard):
         if gone:
             self.states.delete(group, [tp for tp in group.initialized_partitions() if tp.topic_id in topic_ids])
             group.end_topics(gone)
-            deferred_reply(group.save).addErrback(_passed)
+            deferred_reply(group.save).addErrback(_ignore_refusal)
         return len(gone)
 
     def delete(self, group: AnyGroup) -> Deferred[None]:
@@ -435,7 +436,7 @@ class GroupShard(Shard):
         partitions = {*group.offsets, *group.offsets.in_flight, *group.offsets.waiting}
         keys = [formats.offset_key(group.name, *tp) for tp in partitions]
 
-        def over(failure: Failure | None) -> Failure | None:
+        def ended(failure: Failure | None) -> Failure | None:
             if failure is None:
                 self._drop(group)
                 self._outdated.pop(group.name, None)
@@ -445,15 +446,15 @@ class GroupShard(Shard):
                 group.unseal()
             return failure
 
-        return self._written([(key, None) for key in (*keys, *self._keys(group))]).addBoth(over)
+        return self._write_rows([(key, None) for key in (*keys, *self._keys(group))]).addBoth(ended)
 
 
 def offset_row(group: str, tp: PartitionKey, committed: Committed) -> KeyedRow:
-    """An offset as the log has it."""
+    """Encode a committed offset as a record of the log."""
     return formats.offset_key(group, *tp), formats.offset_value(committed)
 
 
-REBALANCES = 5
+DESCRIBED_REBALANCES = 5
 """The number of recent rebalances in a group's description."""
 
 
@@ -487,7 +488,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         group = self.shard(name, nameless=True).groups.get(name)
         if group is None:
             return None
-        latest = self._shards.rebalances.newest(name, REBALANCES)
+        latest = self._shards.rebalances.newest(name, DESCRIBED_REBALANCES)
         now = self.now()
         wall_s = self._shards.wall_ms() / 1000
         if isinstance(group, AssignedGroup):
@@ -509,7 +510,7 @@ class Coordinators(CoordinatedTopic[GroupShard]):
         return tp.topic != TOPIC or self._shards.get(tp.partition) is not None
 
     def transaction_ended(self, tp: TopicPartition, producer_id: int, committed: bool) -> None:
-        """A marker is committed in a partition that this node leads."""
+        """Handle the commit of a marker in a partition that this node leads."""
         shard = self._shards.get(tp.partition) if tp.topic == TOPIC else None
         if shard is not None:
             shard.end_transaction(producer_id, committed)
@@ -536,24 +537,24 @@ class GroupShards(Shards[GroupShard]):
         settings: GroupSettings,
         clock: DatedClock,
         new_id: Callable[[], str],
-        heard: Callable[[Rebalance], None] = lambda _rebalance: None,
+        on_rebalance: Callable[[Rebalance], None] = lambda _rebalance: None,
         topics: GroupTopics | None = None,
         consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS,
         states: ShareStates | None = None,
         streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
     ) -> None:
-        """`heard` is called with every rebalance when it begins and when it ends.
+        """`on_rebalance` is called with every rebalance when it begins and when it ends.
         Groups with server-side assignment need `topics`, and share groups need `states`."""
         super().__init__(lambda index, replica: GroupShard(self, index, replica), clock)
         self.settings, self.consumer_settings, self.streams_settings = settings, consumer_settings, streams_settings
         self.topics = topics or GroupTopics()
         self.rebalances = RebalanceLog(self._rebalanced)
-        self._heard = heard
+        self._on_rebalance = on_rebalance
         self.causes: Counter[Cause] = Counter()
         """The number of rebalances by cause since this node started."""
         self.wall_ms, self.doubt_ms, self.new_id = clock.wall_ms, clock.doubt_ms, new_id
         self._alarms: list[tuple[float, int, AnyGroup]] = []
-        """One for each change of a group's `wake_at`. An alarm that is out of date does nothing."""
+        """A heap with an entry for each change of a group's `wake_at`. An outdated entry does nothing."""
         self._serial = 0
         self._ticking = SlicedQueue(clock)
         self.resumed_heartbeats = SlicedQueue(clock)
@@ -567,10 +568,10 @@ class GroupShards(Shards[GroupShard]):
 
     def members_bytes(self) -> Counter[str]:
         """The memory use of members, by client address."""
-        taken: Counter[str] = Counter()
+        by_host: Counter[str] = Counter()
         for shard in self._shards.values():
-            taken.update(shard.members_bytes)
-        return taken
+            by_host.update(shard.members_bytes)
+        return by_host
 
     def alarm(self, group: AnyGroup, at: float) -> None:
         """Tick `group` at a time."""
@@ -605,7 +606,7 @@ class GroupShards(Shards[GroupShard]):
                 seconds=row.over - row.began,
                 members=row.ended_with,
             )
-        self._heard(row)
+        self._on_rebalance(row)
 
 
 # Sweeps delete obsolete group records from the log, a few at each tick.
@@ -613,12 +614,12 @@ class GroupShards(Shards[GroupShard]):
 # Offsets expire, topics are deleted, and groups become empty. This may affect 10,000 groups at once, and each needs a
 # batch in the log, so the work is spread over many reactor turns.
 
-UNITS = 1_000
+UNITS_PER_TICK = 1_000
 """Units of work in one tick, each some 10 µs."""
-WRITE = 15
+BATCH_UNITS = 15
 """The cost of a batch, in units of work. Each of its records adds one, as does scanning twenty offsets."""
-EXPIRED_MAX = 1_000
-"""Offsets that a sweep deletes in one batch: some milliseconds to write."""
+MAX_DELETED_AT_ONCE = 1_000
+"""The offsets that a sweep deletes in one batch, which takes a few milliseconds."""
 
 
 class DeletedTopics(NamedTuple):
@@ -658,7 +659,7 @@ class Sweeps:
         elif not self._work and now >= self._next:
             self._next = now + self._every_s
             self._work.extend(_sweep(shard) for shard in shards())
-        left = UNITS
+        left = UNITS_PER_TICK
         while self._work and left > 0:
             units = next(self._work[0], None)
             if units is None:
@@ -675,13 +676,17 @@ def _forget(shard: GroupShard, deleted: DeletedTopics) -> Iterator[int]:
         yield 1 + len(group.offsets) // 20
         rows = *group.offsets.items(), *group.offsets.waiting.rows()
         partitions = list({tp: None for tp, row in rows if deleted.had(tp[0], row)})
-        for first in range(0, len(partitions), EXPIRED_MAX):
-            if (now := shard.groups.get(name)) is not None and shard.alive:
-                gone = [each for each in partitions[first : first + EXPIRED_MAX] if _is_gone(shard, now, each, deleted)]
-                shard.forget(now, gone).addErrback(_passed)  # else they expire
-                yield WRITE + len(gone)
+        for first in range(0, len(partitions), MAX_DELETED_AT_ONCE):
+            if (current := shard.groups.get(name)) is not None and shard.alive:
+                gone = [
+                    each
+                    for each in partitions[first : first + MAX_DELETED_AT_ONCE]
+                    if _is_gone(shard, current, each, deleted)
+                ]
+                shard.forget(current, gone).addErrback(_ignore_refusal)  # else they expire
+                yield BATCH_UNITS + len(gone)
         if isinstance(group, ShareGroup):
-            yield WRITE * shard.end_deleted(group, deleted.ids)
+            yield BATCH_UNITS * shard.end_deleted(group, deleted.ids)
 
 
 def _is_gone(shard: GroupShard, group: AnyGroup, tp: PartitionKey, deleted: DeletedTopics) -> bool:
@@ -705,18 +710,18 @@ def _expire(shard: GroupShard, group: AnyGroup) -> Generator[int, None, bool]:
     """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
     yield 1 + len(group.offsets) // 20
     before_ms = shard.wall_ms() - shard.doubt_ms() - shard.settings.retention_ms
-    old = list(islice(expired_offsets(group, before_ms), EXPIRED_MAX))
+    old = list(islice(expired_offsets(group, before_ms), MAX_DELETED_AT_ONCE))
     if not old and not group.is_deletable:
         return False
     refused: list[Failure] = []
     if not group.is_inactive or len(old) < len(group.offsets):
-        shard.forget(group, old).addErrback(_passed, refused)
+        shard.forget(group, old).addErrback(_ignore_refusal, refused)
     elif group.is_unsaved:
         shard.tidy(group)
     else:
-        shard.delete(group).addErrback(_passed, refused)
-    yield WRITE + len(old)
-    return len(old) == EXPIRED_MAX and not refused
+        shard.delete(group).addErrback(_ignore_refusal, refused)
+    yield BATCH_UNITS + len(old)
+    return len(old) == MAX_DELETED_AT_ONCE and not refused
 
 
 def deferred_reply(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
@@ -732,14 +737,14 @@ def deferred_reply(request: Callable[[GroupReply[T]], None]) -> Deferred[T]:
     return done
 
 
-def _passed(failure: Failure, refused: list[Failure] | None = None) -> None:
+def _ignore_refusal(failure: Failure, refused: list[Failure] | None = None) -> None:
     """Ignore a refused deletion; the next sweep retries it."""
     failure.trap(GroupError)
     if refused is not None:
         refused.append(failure)
 
 
-BESIDE = 5_000
+MIN_THREAD_TASK_SIZE = 5_000
 """The task size from which an assignment is computed on a thread. Smaller ones take a few milliseconds."""
 
 
@@ -768,13 +773,13 @@ class GroupTopics:
     def configured(self, group: str, settings: AnySettings) -> AnySettings:
         """The settings, overridden by this group's configs and the defaults for all groups."""
         state = self._cluster.state if self._cluster is not None else None
-        mine = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
-        if not mine:
+        configs = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
+        if not configs:
             return settings
         changes: dict[str, Any] = {
-            field: int(mine[name]) / unit if unit > 1 else int(mine[name])
+            field: int(configs[name]) / unit if unit > 1 else int(configs[name])
             for name, (field, unit) in settings.CONFIGS.items()
-            if mine.get(name)
+            if configs.get(name)
         }
         found = replace(settings, **changes) if changes else settings
         # Configs are checked when they are set, but a default or a bound may have changed since.
@@ -782,7 +787,7 @@ class GroupTopics:
 
     def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
         """Compute an assignment, on a thread if that takes long."""
-        if self._jobs is None or task.size < BESIDE:
+        if self._jobs is None or task.size < MIN_THREAD_TASK_SIZE:
             then(task.run())
             return
 
@@ -790,11 +795,11 @@ class GroupTopics:
             yield
             return task.run()
 
-        def done(goals: dict[str, frozenset[AnyUnit]] | None, error: BaseException | None) -> None:
-            if goals is None:
+        def done(targets: dict[str, frozenset[AnyUnit]] | None, error: BaseException | None) -> None:
+            if targets is None:
                 self.log.error(
                     "computing a group's assignment failed, so the previous one is kept: {error}", error=error
                 )
-            then(goals or {})
+            then(targets or {})
 
         self._jobs.run(job(), done)

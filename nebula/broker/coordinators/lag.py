@@ -20,6 +20,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
+from itertools import compress
 from typing import Generic, NamedTuple, TypeVar
 
 from twisted.internet.defer import Deferred, TimeoutError, gatherResults, succeed
@@ -65,9 +66,9 @@ MAX_PARTITION_SERIES = 10_000
 """The pairs that have metrics of their own, which take about 0.1 ms per scrape. Further groups have them per topic."""
 MAX_UNANSWERED_ROUNDS = 2
 """Consecutive rounds that a leader may fail to answer, as in a restart, before that is a health problem."""
-PART = 5_000
+PAIRS_PER_PART = 5_000
 """Groups and pairs that are measured together."""
-ASKED = 500
+PAIRS_PER_REQUEST = 500
 """Pairs per request to a leader, which reads a record for each."""
 SLICE_S, PAIRS_PER_STEP = 0.001, 2
 """Seconds for which a leader measures in one reactor turn, and the pairs after which it checks that."""
@@ -88,7 +89,7 @@ UNSTARTED = -1
 
 
 class PartitionLag(NamedTuple):
-    """One group on one partition."""
+    """The lag of one group in one partition."""
 
     group: str
     topic: str
@@ -126,13 +127,13 @@ class PartitionLag(NamedTuple):
 
 
 GroupPosition = tuple[str, str, int, Offset]
-"""A group, a topic, a partition, and the offset where the group is there."""
+"""A group, a topic, a partition, and the group's offset in that partition."""
 ShareKeys = dict[tuple[str, str, int], ShareKey]
 """The keys of share states, by group, topic and partition."""
 
 
 class GroupLag(NamedTuple):
-    """One group on all its measured partitions."""
+    """The lag of one group in all its measured partitions."""
 
     partitions: list[PartitionLag]
     records: int
@@ -141,8 +142,8 @@ class GroupLag(NamedTuple):
 
     @classmethod
     def of(cls, partitions: list[PartitionLag]) -> GroupLag:
-        behind = [(records, row.seconds) for row in partitions if (records := row.records)]
-        return cls(partitions, sum(each[0] for each in behind), max((each[1] for each in behind), default=0.0))
+        records = [row.records for row in partitions]
+        return cls(partitions, sum(records), max((row.seconds for row in compress(partitions, records)), default=0.0))
 
 
 class RecentTimes(Generic[K]):
@@ -191,7 +192,7 @@ class LagWatch:
         self._links = links
         self._clock = clock
         self._rows: list[PartitionLag] = []
-        self._asked_at = float("-inf")
+        self._round_began_at = float("-inf")
         self._by_group: dict[str, GroupLag] = {}
         self.round_s = ROUND_S
         """Seconds for which the latest round is reused."""
@@ -210,7 +211,7 @@ class LagWatch:
         """When each position without a known timestamp was first measured."""
         self._previous_batch: tuple[object, range, Buffer] = None, range(0), b""
         self._parsed = 0
-        self._going = False
+        self._is_measuring = False
         """Whether a measurement is in progress."""
         self._waiting = WaitList[None]()
         self.measured_at = float("-inf")
@@ -219,11 +220,11 @@ class LagWatch:
     def rows(self) -> list[PartitionLag]:
         """Return the latest measurements. If they are stale, start a new round, whose results a later call returns."""
         now = self._clock.seconds()
-        if now - self._asked_at >= self.round_s and not self._going:
-            self._asked_at, self._going = now, True
+        if now - self._round_began_at >= self.round_s and not self._is_measuring:
+            self._round_began_at, self._is_measuring = now, True
             Deferred.fromCoroutine(self._round()).addErrback(
                 lambda failure: self.log.failure("the lag of consumer groups could not be measured", failure)
-            ).addCallback(self._over)
+            ).addCallback(self._round_ended)
         return self._rows
 
     def by_group(self) -> Mapping[str, GroupLag]:
@@ -231,14 +232,14 @@ class LagWatch:
         self.rows()
         return self._by_group
 
-    def _over(self, _none: None) -> None:
-        self._going, self.measured_at = False, self._clock.seconds()
+    def _round_ended(self, _none: None) -> None:
+        self._is_measuring, self.measured_at = False, self._clock.seconds()
         self._waiting.fire(None)
 
     def settled(self, seconds: float) -> Deferred[None]:
         """Fires when `rows` has fresh measurements, or after `seconds`."""
         self.rows()
-        if not self._going:
+        if not self._is_measuring:
             return succeed(None)
         return with_timeout(self._clock, seconds, self._waiting.add()).addErrback(
             lambda late: late.trap(TimeoutError) and None
@@ -347,7 +348,11 @@ class LagWatch:
         groups: dict[str, AnyGroup] = {}
         positions: list[GroupPosition] = []
         keys: ShareKeys = {}
-        while waiting and len(groups) + len(positions) + len(keys) < PART and len(positions) + len(keys) < max_pairs:
+        while (
+            waiting
+            and len(groups) + len(positions) + len(keys) < PAIRS_PER_PART
+            and len(positions) + len(keys) < max_pairs
+        ):
             group = waiting.popleft()
             groups[group.name] = group
             shared = _share_keys(group)
@@ -366,19 +371,21 @@ class LagWatch:
         """Measure positions. Those without a leader, or without a response, are omitted rather than given zero lag.
         The leaders in `failed` are not asked, and those that do not respond are added to it."""
         leader_of = cache(self._leader)
-        asks: dict[NodeName, dict[tuple[str, int, Offset], None]] = {}  # groups at the same offset share a question
+        by_leader: dict[
+            NodeName, dict[tuple[str, int, Offset], None]
+        ] = {}  # groups at the same offset share a question
         async for position in pace.through(positions, 3):
             if (leader := leader_of(position[1], position[2])) is not None and leader not in failed:
-                asks.setdefault(leader, {})[position[1:]] = None
+                by_leader.setdefault(leader, {})[position[1:]] = None
         responses: dict[tuple[str, int, Offset], tuple[Offset, float, Offset] | None] = {}
-        for leader, unique in asks.items():
+        for leader, unique in by_leader.items():
             questions = sorted(unique)
-            for first in range(0, len(questions), ASKED):
+            for first in range(0, len(questions), PAIRS_PER_REQUEST):
                 if first:
                     await pace.rest()
-                some = questions[first : first + ASKED]
+                chunk = questions[first : first + PAIRS_PER_REQUEST]
                 try:
-                    responses.update(zip(some, await self._ask(leader, some), strict=False))
+                    responses.update(zip(chunk, await self._ask(leader, chunk), strict=False))
                 except NebulaError:
                     failed.add(leader)
                     break
@@ -443,10 +450,10 @@ class LagWatch:
     ) -> list[ShareState | None]:
         """`ShareStates.describe`, in slices."""
         states: list[ShareState | None] = []
-        for first in range(0, len(rows), ASKED):
+        for first in range(0, len(rows), PAIRS_PER_REQUEST):
             if first:
                 await pace.rest()
-            states += await self._states.describe(rows[first : first + ASKED], 0.0, with_spans, strict)
+            states += await self._states.describe(rows[first : first + PAIRS_PER_REQUEST], 0.0, with_spans, strict)
         return states
 
     async def _starts(self, keys: ShareKeys, pace: Pace, strict: bool = False) -> list[GroupPosition]:
@@ -463,12 +470,12 @@ class LagWatch:
         """Add to share groups' rows their settled and delayed records after the log start, which is known only now."""
         if not keys:
             return rows
-        shared = [row async for row in pace.through(rows, 1) if row[:3] in keys]
-        asked = [(keys[row[:3]], row.start) for row in shared]
+        share_rows = [row async for row in pace.through(rows, 1) if row[:3] in keys]
+        asked = [(keys[row[:3]], row.start) for row in share_rows]
         states = await self._describe(asked, pace, self._cluster.finalized(SHARE_SPANS))
         known: dict[tuple[str, str, int], PartitionLag] = {}
         later: list[GroupPosition] = []
-        for row, state in zip(shared, states, strict=True):
+        for row, state in zip(share_rows, states, strict=True):
             if state is None:
                 continue
             if pace.spend(3 + len(state.spans)):
@@ -481,13 +488,15 @@ class LagWatch:
         for row in await self._measure(later, pace, set()):
             known[row[:3]] = known[row[:3]]._replace(seconds=row.seconds)
         rows = [known.get(row[:3], row) async for row in pace.through(rows, 1)]
-        own = [row for row in shared if row.topic.startswith(RETRY_PREFIX) and row.topic == retry_topic(row.group)]
-        return await self._with_scheduled(rows, own, pace) if own else rows
+        retry_rows = [
+            row for row in share_rows if row.topic.startswith(RETRY_PREFIX) and row.topic == retry_topic(row.group)
+        ]
+        return await self._with_scheduled(rows, retry_rows, pace) if retry_rows else rows
 
     async def _with_scheduled(
-        self, rows: list[PartitionLag], own: list[PartitionLag], pace: Pace
+        self, rows: list[PartitionLag], retry_rows: list[PartitionLag], pace: Pace
     ) -> list[PartitionLag]:
-        """Add the scheduled retries to the rows of retry topics, which are `own`. Omit those rows if that is unknown.
+        """Add the scheduled retries to the rows of retry topics. Omit those rows if their number is unknown.
         Their ends are measured again, so that a retry which has arrived meanwhile is counted."""
         counts: dict[str, int] = {}
 
@@ -495,10 +504,12 @@ class LagWatch:
             with suppress(NebulaError):
                 counts[group] = await self._coordinators.retries.scheduled(group)
 
-        groups = sorted({row.group for row in own})
+        groups = sorted({row.group for row in retry_rows})
         await gatherResults([Deferred.fromCoroutine(count(each)) async for each in pace.through(groups, 30)])
-        measured = await self._measure([(*row[:3], NO_COMMIT) for row in own if row.group in counts], pace, set())
-        ends, keys, found = {row[:3]: row.end for row in measured}, {row[:3] for row in own}, []
+        measured = await self._measure(
+            [(*row[:3], NO_COMMIT) for row in retry_rows if row.group in counts], pace, set()
+        )
+        ends, keys, found = {row[:3]: row.end for row in measured}, {row[:3] for row in retry_rows}, []
         async for row in pace.through(rows, 1):
             if row[:3] in ends:
                 found.append(row._replace(end=ends[row[:3]], scheduled=0 if row.partition else counts[row.group]))
@@ -514,8 +525,10 @@ class LagWatch:
             return row, None
         jobs = SharePartition(state.start, state.spans, None, self._clock.seconds(), now_ms)
         jobs.trim(row.start)
-        configs = self._cluster.state
-        settings = share_settings(in_effect(configs.group_configs.get(row.group, {}), configs.cluster_configs))
+        cluster_state = self._cluster.state
+        settings = share_settings(
+            in_effect(cluster_state.group_configs.get(row.group, {}), cluster_state.cluster_configs)
+        )
         acquired = sum(span.size for span in jobs.spans if not span.delivery_count and not span.state.is_terminal)
         is_full = (
             jobs.in_flight_count >= settings.max_record_locks + min(acquired, settings.extra_worker_locks)
@@ -531,30 +544,30 @@ class LagWatch:
             return None
         return self._cluster.live_leader(topic.partitions[index].group)[0]
 
-    async def _ask(self, leader: NodeName, asks: LagQuestion) -> LagResult:
+    async def _ask(self, leader: NodeName, positions: LagQuestion) -> LagResult:
         if leader == self._cluster.me.node:
-            return await self.measure_in_slices(asks)
-        return await self._links.peer_calls.ask(leader, measure_lags, asks)
+            return await self.measure_in_slices(positions)
+        return await self._links.peer_calls.ask(leader, measure_lags, positions)
 
-    async def measure_in_slices(self, asks: LagQuestion) -> LagResult:
+    async def measure_in_slices(self, positions: LagQuestion) -> LagResult:
         """Respond to a coordinator's lag query, over several reactor turns if it takes long."""
         responses: LagResult = []
         began = slice_began = self._clock.seconds()
         self._timestamps.expire(began)
         self._first_seen_ms.expire(began)
-        while (first := len(responses)) < len(asks):
+        while (first := len(responses)) < len(positions):
             if self._clock.seconds() - slice_began > SLICE_S:
                 await pause_for_own_turn(self._clock)
                 slice_began = self._clock.seconds()
             is_late = slice_began - began > MAX_SLICED_S
-            responses += self.here(asks[first : None if is_late else first + PAIRS_PER_STEP])
+            responses += self.here(positions[first : None if is_late else first + PAIRS_PER_STEP])
         return responses
 
-    def here(self, asks: LagQuestion) -> LagResult:
+    def here(self, positions: LagQuestion) -> LagResult:
         """Measure positions in the partitions that this node leads."""
         responses: LagResult = []
         self._parsed = 0
-        for topic, index, committed in asks:
+        for topic, index, committed in positions:
             replica = self._replicas.by_name.get(TopicPartition(topic, index))
             if replica is None or not replica.serving:
                 responses.append(None)

@@ -44,10 +44,10 @@ from nebula.storage import CorruptLog
 from nebula.wire import errors
 
 KeyedRow = tuple[bytes, bytes | None]
-"""A record's key and value; what counts is the last value of each key."""
+"""A record's key and value. The last value of each key is the valid one."""
 OnCommit = Callable[[int], None]
-"""Called with an error code; 0: it is committed."""
-BATCH_MAX = 16 << 20
+"""Called with an error code, or with 0 once the write is committed."""
+MAX_BATCH_BYTES = 16 << 20
 """The maximum batch size: enough for the largest group that `GroupSettings` allows,
 and far below a peer's frame limit."""
 
@@ -60,7 +60,7 @@ class Shard(ABC):
         self.replica = replica
         self.term = replica.term
         self.wall_ms = wall_ms
-        self._loading: Loading | None = Loading(replica, self.take_up, self.take_up_open)
+        self._loading: Loading | None = Loading(replica, self.load_record, self.load_open_record)
 
     @property
     def alive(self) -> bool:
@@ -87,7 +87,7 @@ class Shard(ABC):
         if self._loading is None:
             return 0
         try:
-            used, done = self._loading.go_on(budget)
+            used, done = self._loading.advance(budget)
         except (CorruptLog, OSError) as error:
             self.replica.read_failed(error)
             raise
@@ -96,26 +96,26 @@ class Shard(ABC):
         return used
 
     def write(self, rows: Sequence[KeyedRow], then: OnCommit, producer: ProducerEpoch | None = None) -> None:
-        """Append records as one batch, and say when it is committed, or that it will not be.
+        """Append records as one batch, and call `then` when it is committed or has failed.
 
-        `producer`: they belong to its open transaction.
+        :param producer: the producer to whose open transaction the records belong.
         """
         now_ms = self.wall_ms()
         records = [(key, value, (), now_ms) for key, value in rows]
         if producer is None:
             batch = build_batch(records)
         else:
-            number, epoch = producer
-            sequence = self.replica.producers.state.next_sequence(number, epoch)
+            producer_id, epoch = producer
+            sequence = self.replica.producers.state.next_sequence(producer_id, epoch)
             batch = build_batch(
-                records, producer_id=number, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL
+                records, producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL
             )
 
         def done(_offset: Offset, error: Exception | None) -> None:
             committed = error is None or isinstance(error, ReplicasLost)  # the next coordinator will find it
             then(0 if committed else errors.NOT_COORDINATOR)
 
-        if len(batch) > BATCH_MAX:
+        if len(batch) > MAX_BATCH_BYTES:
             then(errors.MESSAGE_TOO_LARGE)
             return
         if not self.alive:  # a later term's state is the next shard's to write
@@ -135,14 +135,14 @@ class Shard(ABC):
     # ── the state machine ───────────────────────────────────────────────────────────────────────────────────────────
 
     @abstractmethod
-    def take_up(self, key: bytes, value: bytes) -> None:
+    def load_record(self, key: bytes, value: bytes) -> None:
         """Load the newest value of a key.
 
         :raises DecodeError: the record does not belong to this state machine, and is skipped.
         """
 
     @abstractmethod
-    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+    def load_open_record(self, producer_id: int, key: bytes, value: bytes | None) -> None:
         """At the end of loading, load a value written by an open transaction;
         None if a later value has already replaced it."""
 
@@ -164,13 +164,13 @@ class OpenValue(NamedTuple):
 
 
 class Loading:
-    """The newest value of every key of a log, a slice at a time, so that a big one never holds the reactor up.
+    """Loads the newest value of every key of a log, in slices, so that a large log never stalls the reactor.
 
-    First the newest values are gathered, undecoded. Then they are taken up. Both in slices. Values that were written in
-    a transaction count once that is committed, but never in the place of a value or a deletion that follows
-    them in the log.
+    The first phase collects the newest values without decoding them. The second passes them to the state machine.
+    A value that was written in a transaction takes effect when that is committed, unless a value or a deletion follows
+    it in the log.
 
-    Only its own leader writes there, and not before it is loaded.
+    The log does not grow meanwhile: only its leader writes to it, and only after loading.
     """
 
     log = Logger()
@@ -178,90 +178,92 @@ class Loading:
     def __init__(
         self,
         replica: Replica,
-        take_up: Callable[[bytes, bytes], None],
-        take_up_open: Callable[[int, bytes, bytes | None], None],
+        load_record: Callable[[bytes, bytes], None],
+        load_open_record: Callable[[int, bytes, bytes | None], None],
     ) -> None:
-        """`take_up` is called with each key and its newest value, and `take_up_open` after it with what open
-        transactions have written: producer id, key and value. They raise DecodeError for what they do not understand.
+        """`load_record` is called with each key and its newest value, and `load_open_record` then with the
+        producer ID, key and value of each record of an open transaction. Both raise DecodeError for an unknown record.
         """
         self._replica = replica
-        self._take_up = take_up
-        self._at = replica.log_start
-        self._until = replica.high_watermark
+        self._load_record = load_record
+        self._next_offset = replica.log_start
+        self._end_offset = replica.high_watermark
         self._newest: OrderedDict[bytes, bytes] = OrderedDict()
         """An OrderedDict, because a plain dict must skip all removed entries to find its first key."""
-        self._take_up_open = take_up_open
+        self._load_open_record = load_open_record
         self._open: dict[int, dict[bytes, OpenValue]] = {}
         """The values written by open transactions, by producer ID."""
 
-    def go_on(self, budget: int) -> tuple[int, bool]:
+    def advance(self, budget: int) -> tuple[int, bool]:
         """Process about `budget` bytes. Return the amount used, and whether loading is complete.
 
         :raises CorruptLog, OSError: the log cannot be read; report that to the replica.
         """
-        if self._at < self._until:
+        if self._next_offset < self._end_offset:
             return self._read(budget), False
         used = 0
         while self._newest and used < budget:
             key, value = self._newest.popitem(last=False)
             used += ROW_COST + len(value)
             try:
-                self._take_up(key, value)
+                self._load_record(key, value)
             except DecodeError as bad:  # a client may have written it; keep loading the rest
                 self._warn(bad)
         if not self._newest:
-            self._take_up_transactions()
+            self._load_open_transactions()
         return used, not self._newest
 
-    def _take_up_transactions(self) -> None:
+    def _load_open_transactions(self) -> None:
         """Load the values of open transactions, in log order.
         They are few, because a transaction lasts minutes at most."""
         rows = [
-            (row.offset, number, key, row.value) for number, rows in self._open.items() for key, row in rows.items()
+            (row.offset, producer_id, key, row.value)
+            for producer_id, rows in self._open.items()
+            for key, row in rows.items()
         ]
-        for _offset, number, key, value in sorted(rows, key=lambda row: row[0]):
+        for _offset, producer_id, key, value in sorted(rows, key=lambda row: row[0]):
             try:
-                self._take_up_open(number, key, value)
+                self._load_open_record(producer_id, key, value)
             except DecodeError as bad:
                 self._warn(bad)
         self._open.clear()
 
     def _read(self, budget: int) -> int:
         replica = self._replica
-        chunks = replica.read(self._at, budget)
+        chunks = replica.read(self._next_offset, budget)
         try:
             for chunk in chunks:
                 self._replay(chunk)
         except InvalidBatch as bad:
-            raise CorruptLog(f"{replica.name} at {self._at}: {bad}") from bad
-        if not chunks:  # nothing committed is left: what ends the log holds no record
-            self._at = self._until
+            raise CorruptLog(f"{replica.name} at {self._next_offset}: {bad}") from bad
+        if not chunks:  # the rest of the log holds no records
+            self._next_offset = self._end_offset
         return sum(map(len, chunks))
 
     def _replay(self, chunk: Buffer) -> None:
         for at, header in walk(chunk):
             if not crc_ok(chunk, at):
                 raise InvalidBatch(f"the checksum of the batch at offset {header.base_offset} is wrong")
-            if header.end_offset <= self._until:
+            if header.end_offset <= self._end_offset:
                 if ends_transaction(header):
-                    self._end(header.producer_id, read_end(chunk[at : at + header.size]).committed)
+                    self._end_transaction(header.producer_id, read_end(chunk[at : at + header.size]).committed)
                 elif not header.is_control:
-                    self._gather(chunk, at, header)
-            self._at = header.end_offset
+                    self._collect_values(chunk, at, header)
+            self._next_offset = header.end_offset
 
-    def _end(self, producer_id: int, committed: bool) -> None:
+    def _end_transaction(self, producer_id: int, committed: bool) -> None:
         for key, row in self._open.pop(producer_id, {}).items():
             if committed and row.value is not None:
                 self._newest[key] = row.value
                 self._replace(key, row.offset)
 
     def _replace(self, key: bytes, offset: Offset) -> None:
-        """The value of `key` at `offset` counts, and no earlier one of an open transaction will."""
+        """Invalidate the values of `key` that open transactions have written before `offset`."""
         for rows in self._open.values():
             if key in rows and rows[key].offset < offset:
                 rows[key] = rows[key]._replace(value=None)
 
-    def _gather(self, chunk: Buffer, at: int, header: Header) -> None:
+    def _collect_values(self, chunk: Buffer, at: int, header: Header) -> None:
         try:
             records = read_records(chunk, at)
         except InvalidBatch as bad:  # its checksum is valid, so a client produced it like this
@@ -287,12 +289,12 @@ class Loading:
 SLICE_BYTES = 32 << 10
 """Log bytes loaded per reactor turn, which takes a few milliseconds."""
 RETRY_S = 1.0
-"""Seconds between tries to load a log that the disk refused to read."""
+"""Seconds between attempts to load a log after a read error."""
 S = TypeVar("S", bound=Shard)
 
 
 class Shards(Generic[S]):
-    """The partitions of one internal topic that this node leads: taken up, loaded in slices, let go.
+    """The partitions of one internal topic that this node leads, from their loading to their unloading.
 
     `follow` is to be called for every partition whose leader may have changed,
     and `tick` every few tens of milliseconds.
@@ -301,14 +303,14 @@ class Shards(Generic[S]):
     log = Logger()
 
     def __init__(self, make: Callable[[int, Replica], S], clock: Clock) -> None:
-        """`make` begins a shard of (partition, replica)."""
+        """`make` creates the shard for a partition number and its replica."""
         self.now = clock.seconds
         self._make = make
         self._clock = clock
         self._shards: dict[int, S] = {}
         self._queue: deque[S] = deque()
         self._slice_used = 0
-        self._unread_shards: list[S] = []
+        self._unreadable_shards: list[S] = []
         self._retry_at = 0.0
 
     # ── finding ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -354,7 +356,7 @@ class Shards(Generic[S]):
                 if shard.alive:
                     self._slice_used += shard.load(SLICE_BYTES - self._slice_used)
             except (CorruptLog, OSError) as error:
-                self._unread(self._queue.popleft(), error)
+                self._retry_later(self._queue.popleft(), error)
                 continue
             if shard.loaded or not shard.alive:
                 self._queue.popleft()
@@ -362,23 +364,23 @@ class Shards(Generic[S]):
             self._slice_used = 0
             self._clock.callLater(0, self._load)
 
-    def _unread(self, shard: S, error: Exception) -> None:
+    def _retry_later(self, shard: S, error: Exception) -> None:
         """Schedule a retry after a read error. A corrupt log has already stopped its replica and is not retried."""
         if shard.alive:
             self.log.warn(
                 "{name} cannot be read, so its clients are waiting: {error}", name=shard.replica.name, error=error
             )
-            self._unread_shards.append(shard)
+            self._unreadable_shards.append(shard)
 
     def tick(self) -> None:
         """Retry loading the shards that could not be read."""
         now = self.now()
-        if now >= self._retry_at and self._unread_shards:
+        if now >= self._retry_at and self._unreadable_shards:
             self._retry_at = now + RETRY_S
-            idle = not self._queue
-            self._queue.extend(self._unread_shards)
-            self._unread_shards = []
-            if idle:
+            was_idle = not self._queue
+            self._queue.extend(self._unreadable_shards)
+            self._unreadable_shards = []
+            if was_idle:
                 self._load()
 
 
@@ -391,11 +393,11 @@ Checking fifty of them at every tick would dominate an idle node's CPU."""
 def coordinating_partition(key: str, partitions: int) -> int:
     """The partition of an internal topic that a key belongs to.
     It uses Java's String.hashCode, so that Kafka's tools agree."""
-    number = 0
+    hash_code = 0
     raw = key.encode("utf-16-be", "surrogatepass")
     for at in range(0, len(raw), 2):
-        number = (31 * number + (raw[at] << 8 | raw[at + 1])) & 0xFFFFFFFF
-    signed = number - (1 << 32) if number & 0x80000000 else number
+        hash_code = (31 * hash_code + (raw[at] << 8 | raw[at + 1])) & 0xFFFFFFFF
+    signed = hash_code - (1 << 32) if hash_code & 0x80000000 else hash_code
     return (0 if signed == -(1 << 31) else abs(signed)) % partitions
 
 
@@ -404,10 +406,10 @@ class LeadershipChanges(ReplicaListener):
 
     def __init__(self, topic: str) -> None:
         self._topic = topic
-        self.any = True
+        self.is_pending = True
 
     def opened(self, replica: Replica) -> None:
-        self.any = self.any or (replica.tp is not None and replica.tp.topic == self._topic)
+        self.is_pending = self.is_pending or (replica.tp is not None and replica.tp.topic == self._topic)
 
     def closing(self, replica: Replica) -> None:
         self.opened(replica)
@@ -430,14 +432,14 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         cluster: ClusterView,
         replicas: Replicas,
     ) -> None:
-        """`refusal` makes the error to raise of Kafka's code for it."""
+        """`refusal` creates the exception for one of Kafka's error codes."""
         self.name = name
         self._refusal = refusal
         self._led = shards
         self._cluster = cluster
         self._replicas = replicas
         self._changes = LeadershipChanges(name)
-        self._look_at = 0.0
+        self._next_check_at = 0.0
         replicas.listen(self._changes)
 
     def now(self) -> float:
@@ -445,7 +447,7 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         return self._led.now()
 
     def locate(self, key: str) -> tuple[int, GroupID] | None:
-        """(partition, its Raft group) that a key belongs to; None while the topic does not exist."""
+        """The number and the Raft group of a key's partition; None while the topic does not exist."""
         topic = self._cluster.topic(self.name)
         if topic is None:
             return None
@@ -490,10 +492,10 @@ class CoordinatedTopic(ClusterListener, Generic[S]):
         if topic is None:
             return
         now = self._led.now()
-        if self._changes.any or now >= self._look_at:
-            self._changes.any, self._look_at = False, now + CHECK_INTERVAL_S
+        if self._changes.is_pending or now >= self._next_check_at:
+            self._changes.is_pending, self._next_check_at = False, now + CHECK_INTERVAL_S
             for index in range(len(topic.partitions)):
                 replica = self._replicas.by_name.get(TopicPartition(self.name, index))
                 if not self._led.follow(index, replica):
-                    self._changes.any = True
+                    self._changes.is_pending = True
         self._led.tick()

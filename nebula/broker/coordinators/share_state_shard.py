@@ -63,10 +63,10 @@ class ShareStateShard(Shard):
         self._record_bytes = 0
         self._flush_soon = Once(partial(at_turn_end, clock), self._flush)
 
-    def take_up(self, key: bytes, value: bytes) -> None:
+    def load_record(self, key: bytes, value: bytes) -> None:
         self._set_state(formats.read_key(key), formats.read_value(value))
 
-    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+    def load_open_record(self, producer_id: int, key: bytes, value: bytes | None) -> None:
         """Do nothing: this topic has no transactional writes."""
 
     def abandon(self) -> None:

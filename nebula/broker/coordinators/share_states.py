@@ -158,11 +158,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         """
         arguments = [True] if with_spans else []
         responses = await self.ask(DESCRIBE, [[*key, log_start, *arguments] for key, log_start in rows], timeout_s)
-        if (
-            strict
-            and self._cluster.topic(TOPIC) is not None
-            and any(code in RETRIABLE_ERRORS for code, _fields in responses)
-        ):
+        is_unavailable = strict and any(code in RETRIABLE_ERRORS for code, _fields in responses)
+        if is_unavailable and self._cluster.topic(TOPIC) is not None:
             raise ShareRefused(errors.COORDINATOR_NOT_AVAILABLE, f"A partition of {TOPIC} is unavailable.")
         return [_decode_state(state) if not code else None for code, state in responses]
 
@@ -229,11 +226,11 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         call: PeerCall[P, list[StateResult]],
         /,
         *args: P.args,
-        **none: P.kwargs,
+        **kwargs: P.kwargs,
     ) -> Sequence[StateResult]:
         if leader is not None:
             with suppress(NebulaError):
-                return await self._calls.ask(leader, call, *args, **none)
+                return await self._calls.ask(leader, call, *args, **kwargs)
         return [(errors.COORDINATOR_NOT_AVAILABLE, None)] * count
 
     # ── notices to the partitions' leaders ────────────────────────────────────────────────────────────────────────────
@@ -281,11 +278,8 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
         self, operation: str, coordinator: tuple[GroupID, Term], rows: Sequence[tuple[Term, StateRow]]
     ) -> list[StateResult]:
         codes = [self._admit_reset(term, row, coordinator) for term, row in rows]
-        results = iter(
-            await self.serve_locally(
-                operation, [row for (_term, row), code in zip(rows, codes, strict=True) if not code]
-            )
-        )
+        admitted = [row for (_term, row), code in zip(rows, codes, strict=True) if not code]
+        results = iter(await self.serve_locally(operation, admitted))
         return [(code, None) if code else next(results) for code in codes]
 
     def _admit_reset(self, term: Term, row: StateRow, coordinator: tuple[GroupID, Term]) -> int:

@@ -51,14 +51,14 @@ from nebula.levels import TRANSACTION_PARTITIONS
 from nebula.model import GroupID, NebulaError, NodeName, TopicPartition
 from nebula.wire import errors
 
-ENTER_S, ENTER_AGAIN_S = 2.0, 0.02
+ENTER_TIMEOUT_S, RETRY_BACKOFF_S = 2.0, 0.02
 """Seconds for which an unready coordinator is retried, and the interval between attempts."""
-LOADING_S = 1.0
+MAX_LOAD_WAIT_S = 1.0
 """Seconds that a producer's request waits for its shard to load.
 After a retriable error, clients would wait at least half a second."""
-TRIES = 5
+MAX_VERIFICATIONS = 5
 """The maximum number of verifications of one batch while markers keep arriving."""
-AGAIN = frozenset((
+RETRIABLE_ERRORS = frozenset((
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR,
     errors.CONCURRENT_TRANSACTIONS,
 ))  # fmt: skip
@@ -70,7 +70,10 @@ NamedProducer = tuple[str, ProducerEpoch]
 
 
 class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
-    """Each request returns the id's new row once that is committed, or fails with `TransactionRefused`."""
+    """The transaction coordinators of this node.
+
+    Each request returns the ID's new row once that is committed, or fails with `TransactionRefused`.
+    """
 
     def __init__(
         self,
@@ -90,7 +93,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         )
         """Ends transactions in this node's partitions."""
         self._sender = MarkerSender(cluster, links, clock, self.markers.write)
-        shards = TransactionShards(clock, self._sender, self._reservable)
+        shards = TransactionShards(clock, self._sender, self._count_reservable)
         super().__init__(TOPIC, TransactionRefused, shards, cluster, replicas)
         self._calls = links.peer_calls
         self._clock = clock
@@ -111,34 +114,34 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         recall_permit.serve(self._calls, self._verified.recall)
         list_open_partitions.serve(self._calls, self._open_here)
 
-    def _reservable(self, name: str) -> int:
+    def _count_reservable(self, name: str) -> int:
         topic = self._cluster.topic(name)
         return len(topic.partitions) if topic is not None and name not in INTERNAL else 0
 
     def shard(self, name: str) -> TransactionShard:
-        """The loaded shard of a transactional id.
+        """The loaded shard of a transactional ID.
 
-        :raises TransactionRefused: not this node's, not loaded yet, or no name.
+        :raises TransactionRefused: another node coordinates the ID, its shard is loading, or it is empty.
         """
         if not name:
             raise TransactionRefused(errors.INVALID_REQUEST, "the transactional id must not be empty")
         return self.shard_of(name)
 
-    async def begin(self, name: str, timeout_ms: int, asker: ProducerEpoch | None) -> Transaction:
-        """InitProducerId: a producer takes the id over. The first one may come before its shard is loaded."""
-        until = self._clock.seconds() + LOADING_S
-        while self._loading(name) and self._clock.seconds() < until:
-            await pause(self._clock, ENTER_AGAIN_S)
+    async def begin(self, name: str, timeout_ms: int, producer: ProducerEpoch | None) -> Transaction:
+        """Handle InitProducerId: a producer takes the ID over. It waits briefly for a shard that is loading."""
+        until = self._clock.seconds() + MAX_LOAD_WAIT_S
+        while self._is_loading(name) and self._clock.seconds() < until:
+            await pause(self._clock, RETRY_BACKOFF_S)
         if not 0 < timeout_ms <= MAX_TRANSACTION_TIMEOUT_MS:
             text = f"the transaction timeout must be between 1 and {MAX_TRANSACTION_TIMEOUT_MS} ms, not {timeout_ms}"
             raise TransactionRefused(errors.INVALID_TRANSACTION_TIMEOUT, text)
-        row = await self._change(name, partial(_begin, asker, timeout_ms, self._clock.wall_ms()))
+        row = await self._change(name, partial(_begin, producer, timeout_ms, self._clock.wall_ms()))
         if row.status.ending:
             text = "an open transaction with this id is being aborted; try again"
             raise TransactionRefused(errors.CONCURRENT_TRANSACTIONS, text)
         return row
 
-    def _loading(self, name: str) -> bool:
+    def _is_loading(self, name: str) -> bool:
         try:
             self.shard(name)
         except TransactionRefused as refused:
@@ -147,49 +150,51 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             return True
         return False
 
-    async def add(self, name: str, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> Transaction:
+    async def add(self, name: str, producer: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> Transaction:
         """Add partitions to the transaction.
         Fast producers send this while their previous transaction is still getting its markers."""
-        return await self._additions.submit((name, asker), partitions)
+        return await self._additions.submit((name, producer), partitions)
 
     async def _add_all(self, key: NamedProducer, partitions: list[TransactionPartition]) -> Transaction:
-        (name, asker), now_ms = key, self._clock.wall_ms()
+        (name, producer), now_ms = key, self._clock.wall_ms()
         self.shard(name).keep_delegated(name, partitions)
-        return await self._change(name, lambda row, _id: transitions.add(row, asker, partitions, now_ms))
+        return await self._change(name, lambda row, _id: transitions.add(row, producer, partitions, now_ms))
 
-    async def verify(self, name: str, asker: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> Partitions:
+    async def verify(
+        self, name: str, producer: ProducerEpoch, partitions: Iterable[TransactionPartition]
+    ) -> Partitions:
         """Return all partitions of the open transaction.
 
         :raises TransactionRefused: none is open, or it lacks one of `partitions`.
         """
         shard = self.shard(name)
         try:
-            transitions.verify(shard.rows.get(name), asker, partitions)
+            transitions.verify(shard.rows.get(name), producer, partitions)
             shard.keep_delegated(name, shard.rows[name].partitions)
             return shard.rows[name].partitions
         finally:
             await self._confirm(shard)
 
-    async def end(self, name: str, asker: ProducerEpoch, commit: bool, next_epoch: bool) -> Transaction:
+    async def end(self, name: str, producer: ProducerEpoch, commit: bool, next_epoch: bool) -> Transaction:
         """Handle EndTxn: commit or abort. The outcome is then final, and the markers are sent to the partitions."""
         now_ms = self._clock.wall_ms()
         shard = self.shard(name)
-        await self._recall(shard, name, asker)
+        await self._recall(shard, name, producer)
         ended = await self._change(
-            name, lambda row, fresh: transitions.end(row, asker, commit, now_ms, fresh, next_epoch=next_epoch)
+            name, lambda row, fresh_id: transitions.end(row, producer, commit, now_ms, fresh_id, next_epoch=next_epoch)
         )
         shard.note_end(name, ended.producer if next_epoch else None, len(ended.partitions))
         return ended
 
-    async def _recall(self, shard: TransactionShard, name: str, asker: ProducerEpoch) -> None:
+    async def _recall(self, shard: TransactionShard, name: str, producer: ProducerEpoch) -> None:
         """Recall a transaction's permits, so that only the partitions with records get markers."""
         delegation = shard.delegations.get(name)
-        if delegation is None or delegation.is_recalled or delegation.producer != asker or not delegation.removable:
+        if delegation is None or delegation.is_recalled or delegation.producer != producer or not delegation.removable:
             return
         delegation.is_recalled = True
         me = self._cluster.me.node
-        calls = [self._calls.ask(node, recall_permit, name, *asker) for node in delegation.holders if node != me]
-        responses = [self._verified.recall(name, *asker)] if me in delegation.holders else []
+        calls = [self._calls.ask(node, recall_permit, name, *producer) for node in delegation.holders if node != me]
+        responses = [self._verified.recall(name, *producer)] if me in delegation.holders else []
         responses += await gatherResults([call.addErrback(lambda _failure: None) for call in calls])
         shard.remove_unused(name, delegation, delegation.unused(responses))
 
@@ -215,33 +220,35 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         rows = (shard.rows[name] for name in (*shard.ongoing, *shard.ending))
         return sorted((*tp, row.producer_id) for row in rows if row.producer_id in wanted for tp in row.partitions)
 
-    # ── what partitions ask ─────────────────────────────────────────────────────────────────────────────────────────
+    # ── requests of partitions' leaders ─────────────────────────────────────────────────────────────────────────────
 
     async def enter(
         self,
         name: str,
-        asker: ProducerEpoch,
+        producer: ProducerEpoch,
         partitions: list[TransactionPartition],
         add: bool,
         wants_permit: bool = False,
     ) -> Collection[TransactionPartition]:
-        """Ask the id's coordinator, wherever it is, whether its producer may write to these partitions now.
+        """Ask the ID's coordinator whether its producer may write to these partitions now.
 
         Returns the partitions of a permit, if the coordinator gives one.
 
         :param add: add them to the transaction, for clients that leave that to the partitions (KIP-890).
         :raises TransactionRefused: it may not; or the coordinator could not be asked, and the client has to try again.
         """
-        until = self._clock.seconds() + ENTER_S
+        until = self._clock.seconds() + ENTER_TIMEOUT_S
         while True:
-            code, listed = await self._ask(name, asker, partitions, add, wants_permit)
+            code, listed = await self._ask(name, producer, partitions, add, wants_permit)
             if not code:
                 return listed
-            if code not in AGAIN or self._clock.seconds() >= until:
+            if code not in RETRIABLE_ERRORS or self._clock.seconds() >= until:
                 raise TransactionRefused(code)
-            await pause(self._clock, ENTER_AGAIN_S)
+            await pause(self._clock, RETRY_BACKOFF_S)
 
-    async def admit(self, replica: Replica, tp: TopicPartition, name: str, asker: ProducerEpoch, *, add: bool) -> None:
+    async def admit(
+        self, replica: Replica, tp: TopicPartition, name: str, producer: ProducerEpoch, *, add: bool
+    ) -> None:
         """Verify that a locally led partition may accept a batch of the producer's transaction.
 
         A marker that arrives during the verification may end that transaction, and the batch would then open a hanging
@@ -251,40 +258,40 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         """
         wanted = [(tp.topic, tp.partition)]
         if not replica.serving:  # it may be so new a leader that the change has not been announced
-            self._verified.forget(asker.producer_id)
-        for _ in range(TRIES):
-            if self._verified.use(name, asker, wanted):
+            self._verified.forget(producer.producer_id)
+        for _ in range(MAX_VERIFICATIONS):
+            if self._verified.use(name, producer, wanted):
                 return
-            before = replica.producers.state.transactions.last_ends.get(asker.producer_id)
-            if not await self._entries.submit(((name, asker), add), wanted):
-                await self.enter(name, asker, wanted, add)
-            if replica.producers.state.transactions.last_ends.get(asker.producer_id) == before:
+            before = replica.producers.state.transactions.last_ends.get(producer.producer_id)
+            if not await self._entries.submit(((name, producer), add), wanted):
+                await self.enter(name, producer, wanted, add)
+            if replica.producers.state.transactions.last_ends.get(producer.producer_id) == before:
                 return
         raise TransactionRefused(
             errors.CONCURRENT_TRANSACTIONS, "the producer's transactions end faster than they begin"
         )
 
-    async def obtain_permit(self, group: GroupID, name: str, asker: ProducerEpoch, *, add: bool) -> bool:
+    async def obtain_permit(self, group: GroupID, name: str, producer: ProducerEpoch, *, add: bool) -> bool:
         """Enter a locally led partition, and return whether the producer has a permit now.
         Without one, its batch needs `admit`."""
         replica = self._replicas.groups.get(group)
         if replica is not None and replica.tp is not None and self._cluster.finalized(TRANSACTION_PARTITIONS):
             with suppress(NebulaError):  # `admit` meets the same error, and reports it
-                await self._entries.submit(((name, asker), add), [(replica.tp.topic, replica.tp.partition)])
-        return bool(self._verified.of(name, asker))
+                await self._entries.submit(((name, producer), add), [(replica.tp.topic, replica.tp.partition)])
+        return bool(self._verified.of(name, producer))
 
     async def _enter_all(self, key: tuple[NamedProducer, bool], partitions: list[TransactionPartition]) -> bool:
         """Enter several partitions at once.
         Return False if only some may be in the transaction, so that each has to ask."""
-        (name, asker), add = key
-        if self._verified.use(name, asker, partitions):
+        (name, producer), add = key
+        if self._verified.use(name, producer, partitions):
             return True
-        if add and self._verified.of(name, asker):  # a recall needs the permit that this node has
-            await self.enter(name, asker, partitions, add)
+        if add and self._verified.of(name, producer):  # a recall needs the permit that this node has
+            await self.enter(name, producer, partitions, add)
             return True
         try:
-            ask = partial(self.enter, name, asker, partitions, add, True)
-            await self._verified.learn(name, asker, ask, is_delegation=add)
+            ask = partial(self.enter, name, producer, partitions, add, True)
+            await self._verified.learn(name, producer, ask, is_delegation=add)
         except TransactionRefused as refused:
             if add or refused.kafka_code != errors.TRANSACTION_ABORTABLE or len(partitions) == 1:
                 raise
@@ -292,14 +299,14 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         return True
 
     async def _ask(
-        self, name: str, asker: ProducerEpoch, partitions: list[TransactionPartition], add: bool, wants_permit: bool
+        self, name: str, producer: ProducerEpoch, partitions: list[TransactionPartition], add: bool, wants_permit: bool
     ) -> tuple[int, list[TransactionPartition]]:
         """Ask the coordinator once. Return its error code, and the transaction's partitions if it lists them."""
         location = self.locate(name)
         leader = self._cluster.live_leader(location[1])[0] if location is not None else None
         if leader is None:
             return errors.COORDINATOR_NOT_AVAILABLE, []
-        me, request = self._cluster.me.node, (name, *asker, partitions)
+        me, request = self._cluster.me.node, (name, *producer, partitions)
         if leader == me:
             return await (self._delegate(*request, me) if add and wants_permit else self._answer(*request, add))
         try:
@@ -336,11 +343,11 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
         Return a Kafka error code and, after a verification, all partitions of the transaction."""
 
         async def answer() -> tuple[int, list[TransactionPartition]]:
-            asker = ProducerEpoch(producer_id, epoch)
+            producer = ProducerEpoch(producer_id, epoch)
             try:
                 if not add:
-                    return 0, sort_partitions(await self.verify(name, asker, partitions))
-                await self.add(name, asker, partitions)
+                    return 0, sort_partitions(await self.verify(name, producer, partitions))
+                await self.add(name, producer, partitions)
             except TransactionRefused as refused:
                 return refused.kafka_code, []
             return 0, []
@@ -372,7 +379,7 @@ class TransactionCoordinators(CoordinatedTopic[TransactionShard]):
             try:
                 row = await done
             except TransactionRefused as refused:
-                if refused.kafka_code not in AGAIN:
+                if refused.kafka_code not in RETRIABLE_ERRORS:
                     await self._confirm(shard)
                 raise
             # A reserved partition gets its marker from any coordinator.
@@ -392,16 +399,16 @@ def _with_id(
 
 
 def _begin(
-    asker: ProducerEpoch | None, timeout_ms: int, now_ms: int, row: Transaction | None, fresh_id: int
+    producer: ProducerEpoch | None, timeout_ms: int, now_ms: int, row: Transaction | None, fresh_id: int
 ) -> Transaction:
-    return transitions.begin(row, asker, timeout_ms, now_ms, fresh_id)
+    return transitions.begin(row, producer, timeout_ms, now_ms, fresh_id)
 
 
-LATE_S, EXPIRY_S = 10.0, 3600.0
+TIMEOUT_CHECK_S, EXPIRY_CHECK_S = 10.0, 3600.0
 """Seconds between checks for timed-out transactions, and between checks for expired IDs."""
 EXPIRY_MS = 7 * 24 * 3_600_000
-"""transactional.id.expiration.ms: ids go so long after their last use."""
-PORTION = 1_000
+"""transactional.id.expiration.ms: the time after its last use at which an ID expires."""
+IDS_PER_TICK = 1_000
 """The number of IDs checked per tick."""
 
 
@@ -415,39 +422,39 @@ class TransactionShards(Shards[TransactionShard]):
         super().__init__(lambda index, replica: TransactionShard(index, replica, clock, size), clock)
         self._wall_ms, self._doubt_ms = clock.wall_ms, clock.doubt_ms
         self._sender = sender
-        self._late_at = self._expiry_at = 0.0
-        self._old: Iterator[None] = iter(())
+        self._next_timeout_check_at = self._next_expiry_at = 0.0
+        self._expiry_steps: Iterator[None] = iter(())
 
     def tick(self) -> None:
         """Abort transactions that have timed out, resend markers, and expire unused IDs."""
         super().tick()
         now = self.now()
-        if now >= self._late_at:
-            self._late_at = now + LATE_S
+        if now >= self._next_timeout_check_at:
+            self._next_timeout_check_at = now + TIMEOUT_CHECK_S
             for shard in self.all():
-                self._abort_late(shard, now)
+                self._abort_timed_out(shard, now)
                 shard.expire_reservations(now)
         for shard in [each for each in self._shards.values() if each.ending]:
             if shard.alive and shard.loaded:
                 self._sender.send(shard, shard.ending)
         self._sender.tick(now)
-        if now >= self._expiry_at:
-            self._expiry_at = now + EXPIRY_S
-            self._old = self._forget_old()
-        next(self._old, None)
+        if now >= self._next_expiry_at:
+            self._next_expiry_at = now + EXPIRY_CHECK_S
+            self._expiry_steps = self._expire_ids()
+        next(self._expiry_steps, None)
 
-    def _abort_late(self, shard: TransactionShard, now: float) -> None:
+    def _abort_timed_out(self, shard: TransactionShard, now: float) -> None:
         for name in [name for name, until in shard.ongoing.items() if until <= now]:
             done = shard.change(name, partial(_abort, self._wall_ms()))
             done.addErrback(lambda failure: failure.trap(TransactionRefused) and None)  # the next sweep retries it
 
-    def _forget_old(self) -> Iterator[None]:
+    def _expire_ids(self) -> Iterator[None]:
         """Delete expired IDs, a portion at each step."""
         for shard in self.all():
             names = iter(list(shard.rows))
-            while some := list(islice(names, PORTION)):
+            while chunk := list(islice(names, IDS_PER_TICK)):
                 if shard.alive:
-                    shard.forget(some, self._wall_ms() - self._doubt_ms() - EXPIRY_MS)
+                    shard.forget(chunk, self._wall_ms() - self._doubt_ms() - EXPIRY_MS)
                 yield
 
 

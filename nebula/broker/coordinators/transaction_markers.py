@@ -43,7 +43,7 @@ RETRY_S = 0.1
 MARKERS_AT_ONCE = 500
 """The markers that are sent together, in one call for each node. Writing so many takes a few milliseconds."""
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
-"""The partition knows a later epoch of the producer: it has had this marker, or another that stood for it."""
+"""The errors of a partition that knows a later epoch of the producer. It has this marker, or one that replaces it."""
 
 
 class PendingMarkers:
@@ -89,13 +89,13 @@ class MarkerSender:
         cluster: ClusterView,
         links: Links,
         clock: DatedClock,
-        here: Callable[[list[MarkerRow]], Deferred[list[int]]],
+        write_locally: Callable[[list[MarkerRow]], Deferred[list[int]]],
     ) -> None:
-        """`here` writes the markers for partitions that this node leads, and fires with Kafka's code for each."""
+        """`write_locally` writes markers to partitions that this node leads, and fires with an error code for each."""
         self._cluster = cluster
         self._calls = links.peer_calls
         self._clock = clock
-        self._here = here
+        self._write_locally = write_locally
         self._endings: dict[tuple[int, str], PendingMarkers] = {}
         self._retry_at = 0.0
         self._sending = SlicedQueue(clock)
@@ -146,7 +146,7 @@ class MarkerSender:
                 partial(self._answered, sent), partial(self._failed, sent)
             )
         if missing:
-            self._find(missing)
+            self._resolve_missing(missing)
 
     def _is_current(self, ending: PendingMarkers) -> bool:
         return ending.shard.alive and self._endings.get((ending.shard.index, ending.name)) is ending
@@ -162,7 +162,7 @@ class MarkerSender:
 
     def _call(self, leader: NodeName, rows: list[AddressedMarker]) -> Deferred[list[int]]:
         if leader == self._cluster.me.node:
-            return self._here([row[:-1] for row in rows])
+            return self._write_locally([row[:-1] for row in rows])
         if not self._calls.is_served_by(leader, write_markers):
             return self._calls.ask(leader, write_markers_without_terms, [row[:-1] for row in rows])
         return self._calls.ask(leader, write_markers, rows)
@@ -183,7 +183,7 @@ class MarkerSender:
         if not ending.left:
             self._complete(ending)
 
-    def _find(self, missing: list[Marker]) -> None:
+    def _resolve_missing(self, missing: list[Marker]) -> None:
         """Ask the controller about unknown partitions: their topics are either deleted or not known here yet."""
         controller = self._cluster.controller
         if controller is None:
@@ -197,7 +197,7 @@ class MarkerSender:
         controller.read_point().addCallbacks(on_read_point, lambda failure: failure.trap(NebulaError) and None)
 
     def _complete(self, ending: PendingMarkers) -> None:
-        """All partitions have their markers."""
+        """Complete a transaction whose partitions all have their markers."""
         shard, name = ending.shard, ending.name
         if self._endings.get((shard.index, name)) is ending:
             del self._endings[shard.index, name]
@@ -208,7 +208,7 @@ class MarkerSender:
 RESPONSE_TIMEOUT_S = 1.0
 """After this time, a partition that has not committed its marker stops delaying the others' results.
 The coordinator retries it."""
-CODES: dict[type[Exception], int] = {
+ERROR_CODES: dict[type[Exception], int] = {
     InvalidProducerEpoch: errors.INVALID_PRODUCER_EPOCH,
     CoordinatorFenced: errors.TRANSACTION_COORDINATOR_FENCED,
 }
@@ -307,7 +307,7 @@ class MarkerWriter:
             self._done(row, -1, refused)
 
     def _done(self, row: MarkerRow, _offset: int, error: Exception | None) -> None:
-        code = 0 if error is None else CODES.get(type(error), errors.NOT_LEADER_OR_FOLLOWER)
+        code = 0 if error is None else ERROR_CODES.get(type(error), errors.NOT_LEADER_OR_FOLLOWER)
         if not code:
             self._offsets.transaction_ended(TopicPartition(row[0], row[1]), row[2], row[4])
         self._settle(row, code)
@@ -330,14 +330,14 @@ class MarkerCall:
         self.left = dict.fromkeys(rows)
         self._rows = rows
         self._codes: dict[MarkerRow, int] = {}
-        self._timer = clock.callLater(RESPONSE_TIMEOUT_S if rows else 0, self._answer)
+        self._timer = clock.callLater(RESPONSE_TIMEOUT_S if rows else 0, self._finish)
 
     def settle(self, row: MarkerRow, code: int) -> None:
         self._codes[row] = code
         del self.left[row]
         if not self.left and self._timer.active():
             self._timer.cancel()
-            self._answer()
+            self._finish()
 
-    def _answer(self) -> None:
+    def _finish(self) -> None:
         self.done.callback([self._codes.get(row, errors.REQUEST_TIMED_OUT) for row in self._rows])

@@ -27,14 +27,14 @@ from nebula.cluster.transactions.reservations import MAX_TRANSACTION_PARTITIONS,
 from nebula.model import NodeName
 from nebula.wire import errors
 
-ROW, PARTITION = 900, 150
-"""Bytes of memory that an id takes beside its name, and each partition of its transaction."""
+ID_BYTES, PARTITION_BYTES = 900, 150
+"""The memory of an ID without its name, and that of each partition of its transaction."""
 MAX_SHARD_BYTES = 256 << 20
 """The maximum memory for one shard's transactional IDs, about 250,000.
 New ones are then rejected; unused ones expire after a week."""
-COMPLETE_S = 0.01
+COMPLETE_RECORD_DELAY_S = 0.01
 """Seconds for which the record of a complete transaction waits for another one, with which it shares a commit."""
-SETTLED_S = 0.5
+MAX_SETTLE_WAIT_S = 0.5
 """Seconds that a new transaction waits for the previous one to complete, before its client gets a retriable error."""
 RESERVATION_S = 60.0
 """Seconds after which an ID's reserved partitions are forgotten, so that those that it no longer uses drop out."""
@@ -67,24 +67,24 @@ class TransactionShard(Shard):
         self._reservations: dict[str, Reservation] = {}
         self.delegations: dict[str, Delegation] = {}
         self._unwritten: list[KeyedRow] = []
-        """Records of complete transactions. They go in front of the next record."""
+        """Records of complete transactions. They are written before the next record."""
         self.rows: dict[str, Transaction] = {}
         self.ongoing: dict[str, float] = {}
         """The IDs with an open transaction, and when each times out. While this node coordinates, the wall clock is not
         used, since it may be set.
         """
         self.ending: set[str] = set()
-        """Ids whose transactions still need markers."""
+        """The IDs whose transactions still need markers."""
         self._changing: set[str] = set()
         self._waiting: dict[str, list[Deferred[None]]] = {}
         """Callers waiting for each ID to settle."""
         self.nbytes = 0
         """Approximate memory use of the rows, in bytes."""
 
-    def take_up(self, key: bytes, value: bytes) -> None:
-        self._keep(formats.read_key(key), formats.read_value(value))
+    def load_record(self, key: bytes, value: bytes) -> None:
+        self._set_row(formats.read_key(key), formats.read_value(value))
 
-    def take_up_open(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+    def load_open_record(self, producer_id: int, key: bytes, value: bytes | None) -> None:
         """Do nothing: this topic has no transactional writes."""
 
     def abandon(self) -> None:
@@ -92,7 +92,7 @@ class TransactionShard(Shard):
         for name in list(self._waiting):
             self._notify_settled(name)
 
-    def _keep(self, name: str, row: Transaction | None) -> None:
+    def _set_row(self, name: str, row: Transaction | None) -> None:
         before = self.rows.pop(name, None)
         self.nbytes -= _size(name, before)
         self.ending.discard(name)
@@ -103,19 +103,22 @@ class TransactionShard(Shard):
             self.rows[name] = row
             self.nbytes += _size(name, row)
             if row.status is TransactionStatus.ONGOING:
-                self.ongoing[name] = until if until is not None else self._clock.seconds() + self._left_ms(row) / 1000
+                self.ongoing[name] = (
+                    until if until is not None else self._clock.seconds() + self._remaining_ms(row) / 1000
+                )
             elif row.status.ending:
                 self.ending.add(name)
 
-    def _left_ms(self, row: Transaction) -> int:
+    def _remaining_ms(self, row: Transaction) -> int:
         """The time left until a transaction times out, whether this coordinator loaded it or saw it begin."""
         return row.timeout_ms - min(max(self.wall_ms() - row.started_ms, 0), row.timeout_ms)
 
     def change(self, name: str, transition: Transition) -> Deferred[Transaction]:
-        """Make a transition of one id; fires with its new row once that is committed.
+        """Apply a transition to one ID. Fires with its new row once that is committed.
 
-        :raises ProducerIdNeeded: by the transition; nothing was changed. :raises TransactionRefused: (as failure) the
-        transition refuses, another change is in progress, or the log does not take it now.
+        :raises ProducerIdNeeded: the transition has raised it, and nothing was changed.
+        :raises TransactionRefused: (as failure) the transition refuses, another change is in progress, or the write
+            has failed.
         """
         before = self.rows.get(name)
         if name in self._changing:
@@ -145,7 +148,7 @@ class TransactionShard(Shard):
         had = before.partitions if before is not None and before.status is TransactionStatus.ONGOING else frozenset()
         earlier = self._reservations.get(name) or Reservation(frozenset(), self._clock.seconds() + RESERVATION_S)
         if had and row.partitions <= earlier.partitions:
-            self._keep(name, row)
+            self._set_row(name, row)
             return succeed(row)
         # Only a producer that adds partitions in several steps gains from a reservation.
         stepwise = bool(had) or name in self._reservations
@@ -170,7 +173,7 @@ class TransactionShard(Shard):
             if not is_worthwhile(reservation.used, len(reservation.partitions)):
                 return frozenset()
             self.delegations[name] = Delegation(producer, set(reservation.partitions - row.partitions))
-            self._keep(name, replace(row, partitions=row.partitions | reservation.partitions))
+            self._set_row(name, replace(row, partitions=row.partitions | reservation.partitions))
         return self.rows[name].partitions if self.delegations[name].grant(node) else frozenset()
 
     def keep_delegated(self, name: str, partitions: Iterable[TransactionPartition]) -> None:
@@ -181,7 +184,7 @@ class TransactionShard(Shard):
     def remove_unused(self, name: str, delegation: Delegation, unused: set[TransactionPartition]) -> None:
         """Remove delegated partitions from their transaction, if that is still open."""
         if self.delegations.get(name) is delegation and name not in self._changing:
-            self._keep(name, replace(self.rows[name], partitions=self.rows[name].partitions - unused))
+            self._set_row(name, replace(self.rows[name], partitions=self.rows[name].partitions - unused))
 
     def note_end(self, name: str, next_producer: ProducerEpoch | None, used: int) -> None:
         """Record the end of a transaction with `used` partitions.
@@ -206,9 +209,9 @@ class TransactionShard(Shard):
         """
         row = transitions.complete(self.rows[name], self.wall_ms())
         if not self._unwritten:
-            self._clock.callLater(COMPLETE_S, self._write_complete, self._unwritten)
+            self._clock.callLater(COMPLETE_RECORD_DELAY_S, self._write_complete, self._unwritten)
         self._unwritten.append(_record(name, row))
-        self._keep(name, row)
+        self._set_row(name, row)
         self._notify_settled(name)
 
     def _write_complete(self, records: list[KeyedRow]) -> None:
@@ -217,13 +220,13 @@ class TransactionShard(Shard):
             self.write(records, lambda _code: None)
 
     async def settle(self, name: str) -> None:
-        """Wait, at most `SETTLED_S`, until the ID has no change in progress and its last transaction has
+        """Wait, at most `MAX_SETTLE_WAIT_S`, until the ID has no change in progress and its last transaction has
         all its markers."""
         if name in self._changing or name in self.ending:
             done: Deferred[None] = Deferred()
             self._waiting.setdefault(name, []).append(done)
             with suppress(TimeoutError):
-                await with_timeout(self._clock, SETTLED_S, done)
+                await with_timeout(self._clock, MAX_SETTLE_WAIT_S, done)
 
     def _notify_settled(self, name: str) -> None:
         for done in self._waiting.pop(name, ()):
@@ -240,7 +243,7 @@ class TransactionShard(Shard):
             if code:
                 done.errback(TransactionRefused(code))
             else:
-                self._keep(name, row)
+                self._set_row(name, row)
                 done.callback(None)
             if name in self._waiting and name not in self.ending and name not in self._changing:
                 self._notify_settled(name)
@@ -263,4 +266,4 @@ def _record(name: str, row: Transaction | None) -> KeyedRow:
 
 
 def _size(name: str, row: Transaction | None) -> int:
-    return 0 if row is None else ROW + len(name) + PARTITION * len(row.partitions)
+    return 0 if row is None else ID_BYTES + len(name) + PARTITION_BYTES * len(row.partitions)

@@ -31,14 +31,16 @@ class VerifiedPartitions(ReplicaListener):
         flight."""
         self._awaited_delegations: set[ProducerEpoch] = set()
 
-    def of(self, name: str, asker: ProducerEpoch) -> dict[GroupID, int]:
+    def of(self, name: str, producer: ProducerEpoch) -> dict[GroupID, int]:
         """The groups of this producer's permit; empty if it has none."""
-        known = self.permits.get(asker.producer_id)
-        return known.groups if known is not None and (known.name, known.epoch) == (_encoded(name), asker.epoch) else {}
+        known = self.permits.get(producer.producer_id)
+        return (
+            known.groups if known is not None and (known.name, known.epoch) == (_encoded(name), producer.epoch) else {}
+        )
 
-    def use(self, name: str, asker: ProducerEpoch, partitions: Collection[TransactionPartition]) -> bool:
+    def use(self, name: str, producer: ProducerEpoch, partitions: Collection[TransactionPartition]) -> bool:
         """Return whether all these partitions may accept a batch of this producer, and if so, record that they do."""
-        permitted = self.of(name, asker)
+        permitted = self.of(name, producer)
         used = [group for group in self._groups(partitions) if group in permitted]
         if len(used) < len(partitions):
             return False
@@ -52,22 +54,22 @@ class VerifiedPartitions(ReplicaListener):
     async def learn(
         self,
         name: str,
-        asker: ProducerEpoch,
+        producer: ProducerEpoch,
         ask: Callable[[], Awaitable[Collection[TransactionPartition]]],
         *,
         is_delegation: bool,
     ) -> None:
         """Make a permit of the result of `ask`, unless it is outdated when it arrives."""
-        permit = self.permits[asker.producer_id] = TransactionPermit(_encoded(name), asker.epoch, {})
-        self._awaited_delegations.discard(asker)
+        permit = self.permits[producer.producer_id] = TransactionPermit(_encoded(name), producer.epoch, {})
+        self._awaited_delegations.discard(producer)
         if is_delegation:
-            self._awaited_delegations.add(asker)
+            self._awaited_delegations.add(producer)
         try:
             permit.groups.update(dict.fromkeys(self._groups(await ask()), 0))
         finally:
-            self._awaited_delegations.discard(asker)
-            if not permit.groups and self.permits.get(asker.producer_id) is permit:
-                del self.permits[asker.producer_id]
+            self._awaited_delegations.discard(producer)
+            if not permit.groups and self.permits.get(producer.producer_id) is permit:
+                del self.permits[producer.producer_id]
 
     def recall(self, name: str, producer_id: int, epoch: int) -> list[TransactionPartition] | None:
         """Drop a producer's permit, and return the partitions that have used it. None means that they are not known."""

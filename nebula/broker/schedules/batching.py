@@ -28,11 +28,14 @@ from nebula.records.schedules import (
 )
 
 PlainRow = tuple[bytes | None, bytes | None, Sequence[HeaderPair], int]
+"""The key, value, headers and timestamp of a record."""
 CheckBatch = Callable[[Topic, TopicPartition, bytearray], object]
-"""Raises what the partition's leader would raise for a batch because of the topic's configs."""
+"""Validates a batch against the topic's configs, and raises the error that the partition's leader would raise."""
 
 
 class DueRecord(NamedTuple):
+    """A schedule that is about to be delivered."""
+
     entry: Entry
     schedule_id: bytes
     schedule: Schedule
@@ -41,7 +44,7 @@ class DueRecord(NamedTuple):
 
 
 class DeliveryPlan:
-    """The records of one delivery. The constructor raises a NebulaError if the target cannot judge them now."""
+    """The records of one delivery. The constructor raises a NebulaError if they cannot be validated now."""
 
     def __init__(
         self,
@@ -101,8 +104,8 @@ class DeliveryPlan:
         try:
             self._check(self.target, tp, build_batch(self._rows(rows)))
         except InvalidBatch as refused:
-            named = refused.record_errors if isinstance(refused, RecordsRefused) else []
-            problems = {row["batch_index"]: row["batch_index_error_message"] or str(refused) for row in named}
+            record_errors = refused.record_errors if isinstance(refused, RecordsRefused) else []
+            problems = {row["batch_index"]: row["batch_index_error_message"] or str(refused) for row in record_errors}
             if len(rows) == 1 and not problems:
                 problems = {0: str(refused)}
             for number, problem in problems.items():
@@ -157,5 +160,7 @@ class DeliveryPlan:
 
 
 def _transactional_batch(rows: Sequence[PlainRow], producer: ProducerEpoch, sequence: int) -> bytearray:
-    number, epoch = producer
-    return build_batch(rows, producer_id=number, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL)
+    producer_id, epoch = producer
+    return build_batch(
+        rows, producer_id=producer_id, producer_epoch=epoch, base_sequence=sequence, attributes=TRANSACTIONAL
+    )

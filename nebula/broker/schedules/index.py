@@ -31,9 +31,9 @@ LABEL_SHIFT = 8 * DIGEST_BYTES
 OFFSET_SHIFT = LABEL_SHIFT + LABEL_BITS
 DUE_SHIFT = OFFSET_SHIFT + 63
 DIGEST_MASK, LABEL_MASK, OFFSET_MASK = (1 << LABEL_SHIFT) - 1, (1 << LABEL_BITS) - 1, (1 << 63) - 1
-TABLES = 64
+TABLE_COUNT = 64
 """The number of hash tables. A single one would stall the node, and need twice its memory, whenever it grows."""
-SLICE = 2000
+ENTRIES_PER_SLICE = 2000
 """Entries processed between two reactor turns."""
 
 
@@ -79,7 +79,7 @@ class ScheduleIndex:
         self.pending = 0
         self.due = 0
         """The number of pending schedules that `advance` has found due."""
-        self._tables: list[dict[Digest, Entry]] = [{} for _ in range(TABLES)]
+        self._tables: list[dict[Digest, Entry]] = [{} for _ in range(TABLE_COUNT)]
         self._boundary: Entry = max(0, now_ms) << DUE_SHIFT
         """Entries below this are counted as due, and the others are in `_future`."""
         self._future: list[Entry] = []
@@ -188,7 +188,7 @@ class ScheduleIndex:
                 self._declare(digest, schedule_id, offset_of(entry), declaration)
             else:
                 self._commit(digest, entry)
-            if count % SLICE == 0:
+            if count % ENTRIES_PER_SLICE == 0:
                 yield
         for digest, (schedule_id, progress, _offset) in self._open_progress.pop(producer_id, {}).items():
             if committed:
@@ -208,7 +208,7 @@ class ScheduleIndex:
             self._supersede(digest, offset_of(entry))
 
     def _replace(self, digest: Digest, entry: Entry) -> None:
-        table = self._tables[digest % TABLES]
+        table = self._tables[digest % TABLE_COUNT]
         before = table.pop(digest, None)
         if before is not None:
             self.pending -= 1
@@ -240,22 +240,22 @@ class ScheduleIndex:
 
     def is_pending(self, schedule_id: bytes) -> bool:
         digest = digest_of(schedule_id)
-        return digest in self._tables[digest % TABLES]
+        return digest in self._tables[digest % TABLE_COUNT]
 
     def pending_offset(self, schedule_id: bytes) -> Offset | None:
         """The offset of a pending schedule's record."""
         digest = digest_of(schedule_id)
-        entry = self._tables[digest % TABLES].get(digest)
+        entry = self._tables[digest % TABLE_COUNT].get(digest)
         return None if entry is None else offset_of(entry)
 
     def is_current(self, entry: Entry) -> bool:
         digest = entry & DIGEST_MASK
-        return self._tables[digest % TABLES].get(digest) == entry
+        return self._tables[digest % TABLE_COUNT].get(digest) == entry
 
     def advance(self, now_ms: int) -> bool:
         """Count a slice of the schedules that have become due. Return whether there are more."""
         future, limit = self._future, now_ms + 1 << DUE_SHIFT
-        for _ in range(SLICE):
+        for _ in range(ENTRIES_PER_SLICE):
             if not future or future[0] >= limit:
                 self._boundary = max(self._boundary, limit)
                 return False
@@ -272,7 +272,7 @@ class ScheduleIndex:
         if refused and not self._retrying:
             self._retrying, self._refused = self._refused, []
         heap, taken = self._retrying if refused else self._ready, list[Entry]()
-        for _ in range(count + SLICE):
+        for _ in range(count + ENTRIES_PER_SLICE):
             if not heap or len(taken) == count or due_of(heap[0]) > now_ms:  # rule 1: the clock may have been set back
                 break
             entry = heappop(heap)
@@ -315,7 +315,7 @@ class ScheduleIndex:
     def is_rewritten_before(self, entry: Entry, offset: Offset) -> bool:
         """Whether a tombstone at `offset` could delete another version of the schedule than `entry`."""
         digest = entry & DIGEST_MASK
-        current = self._tables[digest % TABLES].get(digest, entry)
+        current = self._tables[digest % TABLE_COUNT].get(digest, entry)
         if current != entry and offset_of(current) < offset:
             return True
         return any(digest in written and offset_of(written[digest]) < offset for written in self._open.values())
@@ -343,8 +343,10 @@ class ScheduleIndex:
     def recurring_entries(self) -> Iterator[list[Entry]]:
         """The entries of the recurring schedules, a slice at each step."""
         digests = list(self._recurring)
-        for at in range(0, len(digests), SLICE):
-            entries = (self._tables[digest % TABLES].get(digest) for digest in digests[at : at + SLICE])
+        for at in range(0, len(digests), ENTRIES_PER_SLICE):
+            entries = (
+                self._tables[digest % TABLE_COUNT].get(digest) for digest in digests[at : at + ENTRIES_PER_SLICE]
+            )
             yield [entry for entry in entries if entry is not None]
 
     def first(self, count: int, until_ms: int | None = None) -> Iterator[Entry]:
@@ -367,22 +369,22 @@ class ScheduleIndex:
         """All pending entries, in no order. The index may change between two slices."""
         for table in self._tables:
             entries = list(table.values())
-            yield from (entries[at : at + SLICE] for at in range(0, len(entries), SLICE))
+            yield from (entries[at : at + ENTRIES_PER_SLICE] for at in range(0, len(entries), ENTRIES_PER_SLICE))
 
     def drop_stale(self) -> Iterator[None]:
         """Drop the stale entries at the top of each heap, and all of them if they are many.
         Each step does a slice of the work."""
         heaps = self._future, self._ready, self._refused, self._retrying
-        is_wasteful = sum(map(len, heaps)) > self.pending + self.pending // 8 + SLICE
+        is_wasteful = sum(map(len, heaps)) > self.pending + self.pending // 8 + ENTRIES_PER_SLICE
         for heap in heaps:
             if is_wasteful:
                 kept: list[Entry] = []
-                for at in range(0, len(heap), SLICE):
-                    for entry in filter(self.is_current, heap[at : at + SLICE]):
+                for at in range(0, len(heap), ENTRIES_PER_SLICE):
+                    for entry in filter(self.is_current, heap[at : at + ENTRIES_PER_SLICE]):
                         heappush(kept, entry)
                     yield
                 heap[:] = kept
             while heap and not self.is_current(heap[0]):
                 heappop(heap)
-                if len(heap) % SLICE == SLICE - 1:
+                if len(heap) % ENTRIES_PER_SLICE == ENTRIES_PER_SLICE - 1:
                     yield

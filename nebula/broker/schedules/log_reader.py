@@ -88,7 +88,7 @@ class ScheduleReader:
         until, pace = self._replica.high_watermark, Pace(self._turns)
         while self._read_until < until:
             chunks = self._read(self._read_until, READ_BYTES)
-            if not chunks:  # what ends the log holds no record
+            if not chunks:  # the rest of the log holds no records
                 self._read_until = until
             for chunk in chunks:
                 for cost in self._index_chunk(memoryview(chunk)):
@@ -142,9 +142,8 @@ class ScheduleReader:
             return
         columns = RecordColumns.of(batches)
         if columns is not None:
-            yield from self._index_rows(
-                due_times_in(columns), None, retry_fields_in(columns) if self._has_retries else None
-            )
+            retries = retry_fields_in(columns) if self._has_retries else None
+            yield from self._index_rows(due_times_in(columns), None, retries)
         else:
             for at, header in walk(batches):
                 yield from self._index_batch(batches[at : at + header.size], header)
@@ -154,7 +153,7 @@ class ScheduleReader:
     ) -> Iterator[int]:
         while group := list(islice(rows, ROWS_AT_ONCE)):
             self._index.add(group, producer_id, retries)
-            recurring = sum(not isinstance(row[2], int) for row in group) if self._index.recurrences.states else 0
+            recurring = _count_recurring(group) if self._index.recurrences.states else 0
             row_cost = ROW_COST + LABEL_COST if retries else ROW_COST
             yield row_cost * len(group) + RECURRING_ROW_COST * recurring
 
@@ -236,6 +235,11 @@ class ScheduleReader:
         """Forget the records that were read ahead and not used."""
         if abs(now_ms - self._upcoming_at_ms) > KEEP_AHEAD_MS or len(self._ahead) > 2 * MAX_AHEAD_RECORDS:
             self._ahead, self._ahead_bytes, self._upcoming = {}, 0, []
+
+
+def _count_recurring(rows: Sequence[DueRow]) -> int:
+    """Count the declarations and progress records, which have no plain due time."""
+    return sum(not isinstance(timing, int) for _offset, _key, timing in rows)
 
 
 def size_of(record: Record) -> int:

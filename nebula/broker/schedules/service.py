@@ -41,7 +41,10 @@ from nebula.errors.words import format_count, format_duration
 from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
 from nebula.records.schedules import schedule_topic, target_of
 
-MAX_LISTED, CALLS_AT_ONCE = 1000, 50
+MAX_LISTED = 1000
+"""The maximum number of schedules in a status."""
+CALLS_AT_ONCE = 50
+"""The topics whose statuses are requested at the same time."""
 LATE_S, FAILING_S = 60.0, 5.0
 """Lateness that is a health problem, without and with a known cause."""
 
@@ -62,9 +65,9 @@ class Schedules(NodeService, ClusterListener):
 
     def serve_peers(self) -> None:
         self._delivery.serve_peers(self._calls)
-        get_schedule_status.serve(self._calls, self._status_here)
-        get_schedule_rules.serve(self._calls, partial(self._status_here, recurring=True))
-        get_recent_deliveries.serve(self._calls, lambda name, after: self._leading(name).deliveries(after))
+        get_schedule_status.serve(self._calls, self._local_status)
+        get_schedule_rules.serve(self._calls, partial(self._local_status, recurring=True))
+        get_recent_deliveries.serve(self._calls, lambda name, after: self._require_scheduler(name).deliveries(after))
         count_retry_errors.serve(self._calls, lambda name: self.steering(name).counts())
         steer_retries.serve(self._calls, lambda name, *step: self.steering(name).step(*step))
 
@@ -93,7 +96,7 @@ class Schedules(NodeService, ClusterListener):
 
     # ── reports ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _leading(self, name: str) -> Scheduler:
+    def _require_scheduler(self, name: str) -> Scheduler:
         scheduler = self.schedulers.get(name)
         if scheduler is None or not scheduler.alive:
             raise NotLeading(f"{name} is not led by {self._cluster.me.node}")
@@ -101,10 +104,10 @@ class Schedules(NodeService, ClusterListener):
 
     def steering(self, name: str) -> RetrySteering:
         """The waiting retries in a schedule topic. :raises NotLeading: this node does not lead it."""
-        return self._steering.setdefault(name, RetrySteering(self._leading(name), self._clock, self._turns))
+        return self._steering.setdefault(name, RetrySteering(self._require_scheduler(name), self._clock, self._turns))
 
-    async def _status_here(self, name: str, count: int, recurring: bool = False) -> ScheduleStatus:
-        scheduler = self._leading(name)
+    async def _local_status(self, name: str, count: int, recurring: bool = False) -> ScheduleStatus:
+        scheduler = self._require_scheduler(name)
         return await scheduler.current_status(min(count, MAX_LISTED), recurring)
 
     async def _ask_leader(self, target: str, call: PeerCall[[str, int], R], number: int) -> R:
@@ -147,9 +150,8 @@ class Schedules(NodeService, ClusterListener):
         authorizer.require(reader, Operation.DESCRIBE, Resource.TOPIC, target)
         await self._cluster.wait_for_seen_topics()
         if self._cluster.state.topics.schedules_of(target) is not None:
-            return await self._status(
-                target, count if authorizer.may(reader, Operation.READ, Resource.TOPIC, target) else 0, recurring
-            )
+            may_read = authorizer.may(reader, Operation.READ, Resource.TOPIC, target)
+            return await self._status(target, count if may_read else 0, recurring)
         if self._cluster.topic(target) is None:
             raise UnknownTopic(f"there is no topic {target!r}")
         return {**unknown_status(target, "running", ""), "pending": 0, "due": 0, "late_s": 0.0}
@@ -166,7 +168,7 @@ class Schedules(NodeService, ClusterListener):
         return await self.statuses(request.reader)
 
     async def _report_next(self, request: ReportRequest, recurring: bool = False) -> list[ScheduleStatus]:
-        """The argument is TOPIC/COUNT."""
+        """Report a topic's next schedules. The argument is TOPIC/COUNT."""
         return [await self.status(*_topic_and_number(request.argument), request.reader, recurring)]
 
     async def _report_offsets(self, request: ReportRequest) -> list[int | None]:
@@ -178,12 +180,12 @@ class Schedules(NodeService, ClusterListener):
             ids = [bytes.fromhex(each) for each in listed.split(",")]
         except ValueError:
             raise DecodeError(f"there is no report for {request.argument[:100]!r}") from None
-        scheduler = self._leading(schedule_topic(target))
+        scheduler = self._require_scheduler(schedule_topic(target))
         await scheduler.current_status(0)  # it waits for the index
         return [scheduler.index.pending_offset(each) for each in ids]
 
     async def _report_deliveries(self, request: ReportRequest) -> RecentDeliveries:
-        """The argument is TOPIC/SERIAL."""
+        """Report a topic's recent deliveries. The argument is TOPIC/SERIAL."""
         target, after = _topic_and_number(request.argument)
         topic = self._cluster.topic(schedule_topic(target))
         if topic is not None and not topic.holds_schedules:  # a backup asks because of the topic's name
@@ -192,12 +194,12 @@ class Schedules(NodeService, ClusterListener):
 
     # ── monitoring ──────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _known_here(self) -> Iterator[tuple[Scheduler, ScheduleStatus]]:
+    def _local_statuses(self) -> Iterator[tuple[Scheduler, ScheduleStatus]]:
         return ((each, each.status()) for each in self.schedulers.values() if each.alive and each.loaded)
 
     def samples(self) -> Iterator[Sample]:
         """Metrics of the schedule topics that this node leads, by target."""
-        for scheduler, status in self._known_here():
+        for scheduler, status in self._local_statuses():
             labels = (scheduler.target,)
             yield "nebula_schedules_pending", labels, scheduler.index.pending
             yield "nebula_schedules_delivered", labels, scheduler.delivered
@@ -207,7 +209,7 @@ class Schedules(NodeService, ClusterListener):
 
     def problems(self) -> Iterator[HealthProblem]:
         """The topics whose scheduled records are late."""
-        for scheduler, status in self._known_here():
+        for scheduler, status in self._local_statuses():
             late_s, target, error = status["late_s"] or 0.0, scheduler.target, status["error"]
             if status["state"] != "paused" and late_s >= (FAILING_S if error else LATE_S):
                 records = format_count(scheduler.index.due, "scheduled record")

@@ -25,7 +25,7 @@ from nebula.broker.process.clock import DatedClock, pause
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.schedules.batching import PlainRow
 from nebula.broker.schedules.calls import steer_retries
-from nebula.broker.schedules.index import OFFSET_SHIFT, SLICE, Entry, due_of, label_of, offset_of
+from nebula.broker.schedules.index import ENTRIES_PER_SLICE, OFFSET_SHIFT, Entry, due_of, label_of, offset_of
 from nebula.broker.schedules.log_reader import size_of
 from nebula.broker.schedules.scheduler import INTERVAL_S, Scheduler
 from nebula.broker.schedules.types import RetryAction, RetryCount, SteeringStep
@@ -144,12 +144,12 @@ class RetrySteering:
         async for entries in self._slices():
             for entry in entries:
                 if start <= (offset := offset_of(entry)) < end and is_candidate(label_of(entry)):
-                    parts.setdefault(offset // SLICE, []).append(entry)
+                    parts.setdefault(offset // ENTRIES_PER_SLICE, []).append(entry)
                     count += 1
-            for number in sorted(parts, reverse=True) if count > STEP_RETRIES + SLICE else ():
+            for number in sorted(parts, reverse=True) if count > STEP_RETRIES + ENTRIES_PER_SLICE else ():
                 if count - len(parts[number]) < STEP_RETRIES:
                     break
-                count, end = count - len(parts.pop(number)), number * SLICE
+                count, end = count - len(parts.pop(number)), number * ENTRIES_PER_SLICE
         found, pace = list[Entry](), Pace(self._turns)
         for number in sorted(parts):
             found += sorted(parts[number], key=offset_of)

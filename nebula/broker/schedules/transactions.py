@@ -14,7 +14,7 @@ from attrs import define
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.creation import TopicCreation
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.transaction_coordinators import AGAIN, TransactionCoordinators
+from nebula.broker.coordinators.transaction_coordinators import RETRIABLE_ERRORS, TransactionCoordinators
 from nebula.broker.kafka.apis.produce import validate_produced_batch
 from nebula.broker.kafka.schema_topic import SchemaTopic
 from nebula.broker.process.clock import DatedClock, pause
@@ -32,7 +32,7 @@ from nebula.wire import errors
 TRANSACTION_TIMEOUT_MS = 20_000
 """The coordinator aborts a delivery after this time if its leader is gone and no other has taken the
 transactional ID over."""
-FAILOVER_S, AGAIN_S = 2.0, 0.05
+FAILOVER_S, RETRY_BACKOFF_S = 2.0, 0.05
 """Seconds for which a call is repeated while a leader or coordinator changes, and the interval."""
 TRANSACTIONAL_IDS = 8
 """The transactional IDs of one schedule topic.
@@ -52,7 +52,7 @@ class TransactionCalls:
 
     def serve_peers(self, calls: PeerCalls) -> None:
         coordinate_delivery.serve(calls, self._coordinate)
-        append_scheduled.serve(calls, self._append_sent)
+        append_scheduled.serve(calls, self._append_from_peer)
 
     async def call_coordinator(
         self, name: str, action: TransactionAction, producer: ProducerEpoch
@@ -75,7 +75,9 @@ class TransactionCalls:
             if action == "begin":
                 row = await coordinators.begin(name, TRANSACTION_TIMEOUT_MS, None)
             else:
-                row = await coordinators.end(name, ProducerEpoch(producer_id, epoch), action == "commit", True)
+                row = await coordinators.end(
+                    name, ProducerEpoch(producer_id, epoch), action == "commit", next_epoch=True
+                )
         except TransactionRefused as refused:
             return refused.kafka_code, producer_id, epoch
         return 0, *row.producer
@@ -88,7 +90,7 @@ class TransactionCalls:
             self._schemas.check(topic.name, admission.schema_parts, records)
         return admission.take(str(tp), records, header, self.clock.wall_ms())
 
-    async def _append_sent(self, topic_id: str, partition: int, name: str, batch: str) -> Offset:
+    async def _append_from_peer(self, topic_id: str, partition: int, name: str, batch: str) -> Offset:
         topic = self.cluster.state.topics.by_id.get(topic_id)
         tp = TopicPartition(topic.name if topic is not None else topic_id, partition)
         replica = self._replicas.by_name.get(tp)
@@ -141,9 +143,9 @@ class DeliveryProducer:
             code, after = await self._calls.call_coordinator(self._name, action, producer)
             if not code:
                 return after
-            if code not in AGAIN or self._clock.seconds() >= until:
+            if code not in RETRIABLE_ERRORS or self._clock.seconds() >= until:
                 raise TransactionRefused(code)
-            await pause(self._clock, AGAIN_S)
+            await pause(self._clock, RETRY_BACKOFF_S)
 
     async def append_here(self, replica: Replica, batch: bytearray) -> Offset:
         """Append a batch to the schedule topic, and return its base offset."""
@@ -167,7 +169,7 @@ class DeliveryProducer:
             except NebulaError:
                 if self._clock.seconds() >= until:
                     raise
-                await pause(self._clock, AGAIN_S)
+                await pause(self._clock, RETRY_BACKOFF_S)
         return offsets[0], offsets[-1] + read_header(batches[-1]).count
 
     async def end(self, commit: bool) -> None:

@@ -51,6 +51,8 @@ class RecentDeliveries(TypedDict):
 
 
 class Delivery(TypedDict):
+    """The offsets that one transaction of a scheduler has written."""
+
     tombstones: list[int]
     """The first offset in the schedule topic, and the one after the last."""
     records: list[list[int]]

@@ -26,7 +26,7 @@ from nebula.cluster.results import Result, refused_result
 from nebula.errors.permissions import describe_operation, describe_resource, user_name
 
 ANYBODY, ANYWHERE, EVERY = "User:*", "*", "*"
-"""Every principal, every host, every name."""
+"""The wildcards for a principal, a host and a resource name."""
 CLUSTER_NAME = "kafka-cluster"
 """The only resource of the kind CLUSTER."""
 MAX_NAME_LENGTH = 500
@@ -71,12 +71,12 @@ class Resource(IntEnum):
 
 
 class Pattern(IntEnum):
-    """How a rule's name is meant, with Kafka's numbers."""
+    """ACL pattern types, with Kafka's codes."""
 
     ANY = 1
-    """Only in filters: rules with this very name."""
+    """Only in filters: rules with exactly this name."""
     MATCH = 2
-    """Only in filters: rules that fit the resource of this name."""
+    """Only in filters: rules that match the resource of this name."""
     LITERAL = 3
     PREFIXED = 4
 
@@ -92,9 +92,9 @@ class Requester(NamedTuple):
     """The identity for which an operation is authorized."""
 
     principal: str
-    """User:alice."""
+    """A principal such as User:alice."""
     host: str
-    """The address from which it asks."""
+    """The client's IP address."""
 
 
 class Rule(NamedTuple):
@@ -107,7 +107,7 @@ class Rule(NamedTuple):
     pattern: Pattern
     name: str
     allow: bool
-    """False: it denies."""
+    """Whether the rule allows the operation, or denies it."""
 
     def is_for(self, requester: Requester) -> bool:
         return self.principal in (requester.principal, ANYBODY) and self.host in (requester.host, ANYWHERE)
@@ -124,7 +124,7 @@ class Rule(NamedTuple):
 
 
 class Filter(NamedTuple):
-    """Which rules are meant. None and ANY fit everything."""
+    """A filter for ACLs. None and ANY match everything."""
 
     principal: str | None = None
     host: str | None = None
@@ -157,19 +157,19 @@ class AccessDecision(NamedTuple):
 
     allowed: bool
     rule: Rule | None = None
-    """The rule that decided. None: there is none that fits, or a super user asks."""
+    """The rule that decided; None if no rule matches, or the requester is a super user."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddRules:
-    """Add rules. One that is there already is no error."""
+    """Add rules. A rule that already exists is not an error."""
 
     rules: tuple[Rule, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class RemoveRules:
-    """Remove the rules that fit a filter. The result has them for each filter."""
+    """Remove the rules that match any of the filters. The result lists them for each filter."""
 
     filters: tuple[Filter, ...]
 
@@ -186,14 +186,14 @@ def describe_rule(rule: Rule) -> str:
     """A rule as a sentence."""
     name = rule.name + "…" * (rule.pattern is Pattern.PREFIXED)
     origin = "" if rule.host == ANYWHERE else f", from {rule.host}"
-    what = _describe_action(rule.operation, rule.resource, name, rule.allow)
+    action = _describe_action(rule.operation, rule.resource, name, rule.allow)
     if rule.principal != ANYBODY:
         requester = user_name(rule.principal)
     elif rule.allow:
         requester = "everybody"
     else:
-        requester, what = "nobody", what.removeprefix("not ").replace("do nothing", "do anything", 1)
-    return f"{requester} may {what}{origin}"
+        requester, action = "nobody", action.removeprefix("not ").replace("do nothing", "do anything", 1)
+    return f"{requester} may {action}{origin}"
 
 
 def _describe_action(operation: Operation, resource: Resource, name: str, allow: bool) -> str:
@@ -219,14 +219,14 @@ K = TypeVar("K")
 L = TypeVar("L")
 
 
-class _Covered:
-    """Names that rules which deny cover."""
+class _DeniedNames:
+    """The resource names that a set of deny rules covers."""
 
     def __init__(self, denials: Iterable[Rule]) -> None:
         self._names: dict[Pattern, set[str]] = {Pattern.LITERAL: set(), Pattern.PREFIXED: set()}
         for rule in denials:
             self._names[rule.pattern].add(rule.name)
-        self._lengths = {len(prefix) for prefix in self._names[Pattern.PREFIXED]}
+        self._prefix_lengths = {len(prefix) for prefix in self._names[Pattern.PREFIXED]}
 
     def has(self, rule: Rule) -> bool:
         """Whether one of these rules matches every resource that `rule` matches."""
@@ -236,7 +236,9 @@ class _Covered:
         if literal and rule.name == EVERY:
             return False
         return any(
-            rule.name[:length] in self._names[Pattern.PREFIXED] for length in self._lengths if length <= len(rule.name)
+            rule.name[:length] in self._names[Pattern.PREFIXED]
+            for length in self._prefix_lengths
+            if length <= len(rule.name)
         )
 
 
@@ -253,8 +255,8 @@ class Acls:
         """The rules by resource pattern, and then by principal."""
         self._by_operation: dict[str, dict[tuple[Resource, Operation, bool], set[Rule]]] = {}
         """The rules by principal, and then by the operation that they allow or deny."""
-        self._lengths: dict[Resource, Counter[int]] = {}
-        """How many rules there are with a prefix of each length."""
+        self._prefix_lengths: dict[Resource, Counter[int]] = {}
+        """The number of prefixed rules, by resource type and prefix length."""
         self.version = next(VERSIONS)
         """Changes with every change of a rule, which invalidates cached decisions."""
 
@@ -277,38 +279,32 @@ class Acls:
 
     def _add(self, rule: Rule) -> None:
         self.rules.add(rule)
-        key, describe_operation = (
-            (rule.resource, rule.pattern, rule.name),
-            (rule.resource, rule.operation, rule.allow),
-        )
+        key, action = (rule.resource, rule.pattern, rule.name), (rule.resource, rule.operation, rule.allow)
         self._by_pattern.setdefault(key, {}).setdefault(rule.principal, set()).add(rule)
-        self._by_operation.setdefault(rule.principal, {}).setdefault(describe_operation, set()).add(rule)
+        self._by_operation.setdefault(rule.principal, {}).setdefault(action, set()).add(rule)
         if rule.pattern is Pattern.PREFIXED:
-            self._lengths.setdefault(rule.resource, Counter())[len(rule.name)] += 1
+            self._prefix_lengths.setdefault(rule.resource, Counter())[len(rule.name)] += 1
 
     def _remove(self, wanted: Filter) -> list[Rule]:
-        gone = self.listed(wanted)
-        for rule in gone:
+        removed = self.listed(wanted)
+        for rule in removed:
             self.rules.remove(rule)
-            key, describe_operation = (
-                (rule.resource, rule.pattern, rule.name),
-                (rule.resource, rule.operation, rule.allow),
-            )
-            _take_out(self._by_pattern, key, rule.principal, rule)
-            _take_out(self._by_operation, rule.principal, describe_operation, rule)
+            key, action = (rule.resource, rule.pattern, rule.name), (rule.resource, rule.operation, rule.allow)
+            _remove_indexed(self._by_pattern, key, rule.principal, rule)
+            _remove_indexed(self._by_operation, rule.principal, action, rule)
             if rule.pattern is Pattern.PREFIXED:
-                lengths = self._lengths[rule.resource]
+                lengths = self._prefix_lengths[rule.resource]
                 lengths[len(rule.name)] -= 1
                 if not lengths[len(rule.name)]:
                     del lengths[len(rule.name)]
-        if gone:
+        if removed:
             self.version = next(VERSIONS)
-        return gone
+        return removed
 
-    # ── questions ───────────────────────────────────────────────────────────────────────────────────────────────────
+    # ── queries ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def listed(self, wanted: Filter) -> list[Rule]:
-        """The rules that a filter fits, sorted."""
+        """The rules that match a filter, sorted."""
         return sorted({rule for rule in self.candidates(wanted) if wanted.fits(rule)})
 
     def candidates(self, wanted: Filter) -> Iterable[Rule]:
@@ -339,23 +335,23 @@ class Acls:
         )
 
     def _matching_rules(self, resource: Resource, name: str) -> Iterator[dict[str, set[Rule]]]:
-        """The rules whose name fits, by principal."""
+        """The rules that match a resource, by principal."""
         keys: list[RuleKey] = [(resource, Pattern.LITERAL, name)]
         if name != EVERY:
             keys.append((resource, Pattern.LITERAL, EVERY))
         keys += [
             (resource, Pattern.PREFIXED, name[:length])
-            for length in self._lengths.get(resource, ())
+            for length in self._prefix_lengths.get(resource, ())
             if length <= len(name)
         ]
         return (self._by_pattern[key] for key in keys if key in self._by_pattern)
 
     def somewhere(self, requester: Requester, operation: Operation, resource: Resource) -> bool:
         """Whether the requester may perform the operation on any resource of this type, existing or not."""
-        denied = _Covered(self._about(requester, operation, resource, allow=False))
-        return any(not denied.has(rule) for rule in self._about(requester, operation, resource, allow=True))
+        denied = _DeniedNames(self._rules_for(requester, operation, resource, allow=False))
+        return any(not denied.has(rule) for rule in self._rules_for(requester, operation, resource, allow=True))
 
-    def _about(self, requester: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
+    def _rules_for(self, requester: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
         """The rules that allow, or deny, the operation to the requester on any resource of this type."""
         operations = (operation, Operation.ALL, *(IMPLIED_BY.get(operation, ()) if allow else ()))
         for principal in (requester.principal, ANYBODY):
@@ -376,8 +372,8 @@ class Acls:
         return acls
 
 
-def _take_out(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rule) -> None:
-    """Remove a rule from an index, and the places that are empty then."""
+def _remove_indexed(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rule) -> None:
+    """Remove a rule from an index, with the entries that become empty."""
     index[first][second].remove(rule)
     if not index[first][second]:
         del index[first][second]
@@ -386,7 +382,7 @@ def _take_out(index: dict[K, dict[L, set[Rule]]], first: K, second: L, rule: Rul
 
 
 def _decide(matching: Iterable[Rule]) -> AccessDecision:
-    """Any rule that denies beats all that allow. Of several the same one is named every time."""
+    """Decide by the matching rules. A deny rule takes precedence. Sorting makes the reported rule deterministic."""
     rules = sorted(matching, key=lambda rule: (rule.allow, rule))
     return AccessDecision(rules[0].allow, rules[0]) if rules else AccessDecision(False)
 
@@ -394,7 +390,7 @@ def _decide(matching: Iterable[Rule]) -> AccessDecision:
 def decide_access(
     acls: Acls, super_users: Container[str], requester: Requester, operation: Operation, resource: Resource, name: str
 ) -> AccessDecision:
-    """The whole decision."""
+    """Decide whether an operation is allowed, by the super users and the ACLs."""
     if requester.principal in super_users:
         return AccessDecision(True)
     return acls.verdict(requester, operation, resource, name)

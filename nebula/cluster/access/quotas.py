@@ -1,7 +1,7 @@
-"""Quotas: how much users, client ids and addresses may do, as Kafka has them (KIP-13, 546, 612).
+"""Quotas: the rate limits of users, client IDs and addresses, with Kafka's semantics (KIP-13, 546, 612).
 
 A quota belongs to an entity: a user, a client id, both together, or an address. In place of a name,
-None stands for all that have no quota of their own. Of all quotas that fit a client, the most exact one counts.
+None stands for all that have no quota of their own. Of all quotas that match a client, the most specific one applies.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ KEYS: Mapping[str, str] = {
 }
 """The quota keys, with their descriptions."""
 MAX_ROWS = 10_000
-"""Entities with quotas. Every node has them in memory, and every snapshot of the cluster's state."""
+"""The maximum number of entities with quotas. Every node holds them in memory, and every snapshot contains them."""
 
 Entity = tuple[tuple[str, str | None], ...]
-"""(kind, name) of each part, sorted by kind."""
+"""The type and the name of each component, sorted by type."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,12 +43,12 @@ class AlterQuotas:
 
 
 def plain_entity(entity: Entity) -> Entity:
-    """An entity in its plain form: one address has several spellings in IPv6."""
+    """Normalize an entity, because an IPv6 address has several spellings."""
     return tuple((kind, plain_if_address(name) if kind == IP and name is not None else name) for kind, name in entity)
 
 
 def quota_change_error(command: AlterQuotas) -> str:
-    """Why a change makes no sense; empty if it does."""
+    """The reason why a change is invalid; empty if it is valid."""
     kinds = [kind for kind, _name in command.entity]
     if kinds not in ([USER], [CLIENT], [CLIENT, USER], [IP]):
         return f"A quota applies to user, client-id, both, or ip, not to {', '.join(kinds) or 'an empty entity'}."
@@ -62,6 +62,8 @@ def quota_change_error(command: AlterQuotas) -> str:
 
 
 class Quotas:
+    """All quotas of the cluster, by entity."""
+
     def __init__(self) -> None:
         self.rows: dict[Entity, dict[str, float]] = {}
         """The quotas, in the order of their last change. A change replaces an entity's values, never modifies them."""
@@ -92,7 +94,7 @@ class Quotas:
     def find(self, key: str, user: str, client: str) -> tuple[float, Entity] | None:
         """A client's quota `key`, and the entity that shares it, such as all clients of one user.
         None if there is no quota."""
-        for named in (
+        for entity in (
             ((CLIENT, client), (USER, user)),
             ((CLIENT, None), (USER, user)),
             ((USER, user),),
@@ -102,13 +104,13 @@ class Quotas:
             ((CLIENT, client),),
             ((CLIENT, None),),
         ):
-            value = self.rows.get(named, {}).get(key)
+            value = self.rows.get(entity, {}).get(key)
             if value is not None:
-                return value, tuple((kind, client if kind == CLIENT else user) for kind, _name in named)
+                return value, tuple((kind, client if kind == CLIENT else user) for kind, _name in entity)
         return None
 
     def of_address(self, address: str) -> float | None:
-        """How many connections a second an address may make."""
+        """The connections per second that an address may open; None if it has no quota."""
         own = self.rows.get(((IP, plain_if_address(address)),), {}).get(CONNECTIONS)
         return own if own is not None else self.rows.get(((IP, None),), {}).get(CONNECTIONS)
 

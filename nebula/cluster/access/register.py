@@ -22,7 +22,7 @@ AccessCommand = UserCommand | AclCommand | AlterQuotas | TokenCommand | JoinToke
 
 
 class Access:
-    """The registers, joined."""
+    """The registers of users, ACLs, quotas and tokens."""
 
     def __init__(self) -> None:
         self.users = Users()

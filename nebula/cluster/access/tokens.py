@@ -16,12 +16,14 @@ from typing import Any, NamedTuple
 from nebula.cluster.json_forms import from_json
 from nebula.cluster.results import Result, refused_result
 
-MAX_TOKENS, MAX_EACH = 10_000, 1000
+MAX_TOKENS, MAX_TOKENS_PER_OWNER = 10_000, 1000
 """The maximum number of tokens per cluster and per owner.
 Every node holds them in memory, and every snapshot contains them."""
 
 
 class DelegationToken(NamedTuple):
+    """A delegation token, without its password."""
+
     id: str
     owner: str
     """The principal as which the token authenticates, such as User:alice."""
@@ -51,7 +53,7 @@ class MakeToken:
 
 @dataclass(frozen=True, slots=True)
 class EndToken:
-    """Let a token end at another time. If that is not after `now_ms`, it is removed."""
+    """Set a token's expiry time. If that is not after `now_ms`, the token is removed."""
 
     token_id: str
     ends_ms: int
@@ -78,9 +80,10 @@ class DelegationTokens:
         if self._first_end_ms <= new.made_ms:
             self._remove([token for token in self.rows.values() if token.ends_ms <= new.made_ms])
             self._first_end_ms = min((token.ends_ms for token in self.rows.values()), default=inf)
-        if len(self.rows) >= MAX_TOKENS or self._owned[new.owner] >= MAX_EACH:
+        if len(self.rows) >= MAX_TOKENS or self._owned[new.owner] >= MAX_TOKENS_PER_OWNER:
             return refused_result(
-                "TooManyTokens", f"A cluster can have at most {MAX_TOKENS} tokens, and each owner at most {MAX_EACH}."
+                "TooManyTokens",
+                f"A cluster can have at most {MAX_TOKENS} tokens, and each owner at most {MAX_TOKENS_PER_OWNER}.",
             )
         self._put(new)
         return {}

@@ -15,7 +15,7 @@ MAX_USER_NAME_LENGTH = 255
 
 
 def user_name_error(name: str) -> str:
-    """Why no user can have this name; empty if one can."""
+    """The reason why a user name is invalid; empty if it is valid."""
     if 1 <= len(name) <= MAX_USER_NAME_LENGTH and name.isprintable() and not is_ambiguous(name):
         return ""
     return (
@@ -34,14 +34,14 @@ class SetCredential:
     salt: str = field(repr=False)
     stored_key: str = field(repr=False)
     server_key: str = field(repr=False)
-    """All three in hex."""
+    """The salt and both keys are hexadecimal."""
     first: bool = False
-    """Only if the cluster has no users yet."""
+    """Whether the command is refused if the cluster already has users."""
 
 
 @dataclass(frozen=True, slots=True)
 class DropCredential:
-    """Take a user's password for one mechanism away."""
+    """Delete a user's credential for one mechanism."""
 
     user: str
     mechanism: str
@@ -81,11 +81,11 @@ class Users:
         return {}
 
     def to_json(self) -> Any:
-        """The rows are sorted."""
+        """The secret and the sorted credentials, as a snapshot stores them."""
         rows = [
-            [c.user, c.mechanism, c.iterations, c.salt, c.stored_key, c.server_key]
+            [each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key]
             for _user, by_mechanism in sorted(self.credentials.items())
-            for _mechanism, c in sorted(by_mechanism.items())
+            for _mechanism, each in sorted(by_mechanism.items())
         ]
         return {"secret": self.secret.hex(), "rows": rows}
 

@@ -31,14 +31,14 @@ def describe_assigned_group(
         "protocol": group.protocol_type,
         "state": group.state,
         "generation": group.epoch,
-        "members": [_member(group, member, now) for member in group.roster],
+        "members": [_assigned_member(group, member, now) for member in group.roster],
         "waits_for": [member.member_id for member in missing],
         "waits_s": round(max(0.0, min(member.revoke_until for member in missing) - now), 1) if missing else None,
         "rebalances": [describe_rebalance(row, now, wall_s) for row in rebalances],
     }
 
 
-def _member(group: AssignedGroup[Any, AnyMember, Any], member: AnyMember, now: float) -> dict[str, Any]:
+def _assigned_member(group: AssignedGroup[Any, AnyMember, Any], member: AnyMember, now: float) -> dict[str, Any]:
     return {
         "member": member.member_id,
         "client": member.client_id,
@@ -67,7 +67,9 @@ def describe_group(group: Group, rebalances: Iterable[Rebalance], now: float, wa
         "generation": group.generation,
         "members": [_classic_member(group, member, member.member_id in late, now) for member in group.members.values()],
         "waits_for": [member.member_id for member in missing],
-        "waits_s": _rounded(_until(group, missing) - now) if group.state in (PREPARING, COMPLETING) else None,
+        "waits_s": _rounded(_rebalance_ends_at(group, missing) - now)
+        if group.state in (PREPARING, COMPLETING)
+        else None,
         "rebalances": [describe_rebalance(row, now, wall_s) for row in rebalances],
     }
 
@@ -80,7 +82,7 @@ def awaited_classic_members(group: Group) -> list[GroupMember]:
     return [leader] if group.state == COMPLETING and leader is not None and leader.on_synced is None else []
 
 
-def _until(group: Group, missing: list[GroupMember]) -> float:
+def _rebalance_ends_at(group: Group, missing: list[GroupMember]) -> float:
     """The time at which the group proceeds without the missing members."""
     return min(
         group.rebalance_deadline, max((member.expires_at for member in missing), default=group.rebalance_deadline)

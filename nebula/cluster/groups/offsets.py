@@ -1,6 +1,6 @@
-"""Committed offsets: how far each group has come. Groups of all kinds share them, so they know no protocol of members.
+"""Committed offsets: the position of each group. This module serves groups of every protocol.
 
-`OffsetsOwner` is all that they ask of a group. `WaitingOffsets` belong to transactions that are still open.
+`OffsetsOwner` is its interface to a group. `WaitingOffsets` belong to transactions that are still open.
 `expired_offsets` says which are deleted because nobody needs them, and `consumed_floors` which records of a topic all
 groups have read.
 """
@@ -19,31 +19,31 @@ from nebula.records.letters import resend_group
 
 PartitionKey = tuple[str, int]
 """Topic and partition."""
-ROW = 400
+OFFSET_BYTES = 400
 """Bytes of memory that an offset takes beside its metadata, as measured."""
 
 
 def size_of(row: Committed | None) -> int:
-    return ROW + len(row.metadata) if row is not None else 0
+    return OFFSET_BYTES + len(row.metadata) if row is not None else 0
 
 
 def total_size(rows: Collection[Committed]) -> int:
-    return ROW * len(rows) + sum([len(row.metadata) for row in rows])
+    return OFFSET_BYTES * len(rows) + sum([len(row.metadata) for row in rows])
 
 
 class WaitingOffsets:
     """Offsets that were committed in transactions, until those have ended (KIP-98).
 
-    By partition and producer, in the order in which the log has them.
+    They are kept by partition and producer, in log order.
 
-    The latest one counts, also if its transaction ends first. So what is behind another one in the log keeps only its
-    place: readers that want stable offsets still have to wait.
+    The latest offset takes effect, even if its transaction ends first. An earlier one then loses its value but keeps
+    its entry, so that readers of stable offsets still wait for its transaction.
     """
 
     def __init__(self) -> None:
         self._rows: dict[PartitionKey, dict[int, Committed | None]] = {}
         self._partitions: dict[int, set[PartitionKey]] = {}
-        """Where each producer has rows."""
+        """The partitions in which each producer has offsets."""
         self.nbytes = 0
         """Memory use of all offsets that may still take effect, in bytes."""
 
@@ -67,7 +67,7 @@ class WaitingOffsets:
             self._partitions[producer_id].discard(tp)
 
     def add(self, producer_id: int, rows: Mapping[PartitionKey, Committed | None]) -> None:
-        """Offsets of an open transaction were committed to the log. None: a later offset has replaced it already."""
+        """Add the stored offsets of an open transaction. None stands for one that a later offset has replaced."""
         self._partitions.setdefault(producer_id, set()).update(rows)
         for tp, row in rows.items():
             waiting = self._rows.setdefault(tp, {})
@@ -75,7 +75,7 @@ class WaitingOffsets:
             waiting[producer_id] = row
 
     def replaced(self, partitions: Iterable[PartitionKey]) -> None:
-        """Offsets outside of transactions were committed after these."""
+        """Invalidate the pending offsets of partitions that have got a later commit outside of a transaction."""
         for tp in partitions:
             waiting = self._rows.get(tp)
             if waiting is not None:
@@ -83,7 +83,7 @@ class WaitingOffsets:
                 self._rows[tp] = dict.fromkeys(waiting)
 
     def end(self, producer_id: int, committed: bool) -> dict[PartitionKey, Committed]:
-        """A producer's transaction has ended. Returns the offsets that count from now on."""
+        """End a producer's transaction, and return the offsets that take effect."""
         found = {}
         for tp in sorted(self._partitions.pop(producer_id, ())):
             waiting = self._rows[tp]
@@ -144,7 +144,7 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         self._change_waiting(partial(self.waiting.add, producer_id, rows))
 
     def end_transaction(self, producer_id: int, committed: bool) -> None:
-        """A producer's transaction has ended: its offsets count, or are forgotten."""
+        """Apply or discard the offsets of a transaction that has ended."""
         found: dict[PartitionKey, Committed] = {}
         self._change_waiting(lambda: found.update(self.waiting.end(producer_id, committed)))
         self._account_memory(self.growth(found))
@@ -183,12 +183,12 @@ class OffsetsOwner(ABC):
         """`grown` is called with each change in memory use and, if it concerns a member, that member's address."""
         self.name = name
         self.nbytes = 0
-        """Roughly how many bytes of memory its members and offsets take."""
+        """The approximate memory use of the group's members and offsets, in bytes."""
         self._on_growth = grown
         self.offsets = GroupOffsets(self._account_memory)
         self.since_ms = 0
-        """Wall clock of its last record, 0 if it has none.
-        If the group has no members, it has had none since then at least."""
+        """The wall-clock time of the group's last record; 0 if it has none.
+        A group without members has been empty at least since then."""
 
     def _account_memory(self, nbytes: int, client_host: str = "") -> None:
         self.nbytes += nbytes
@@ -206,8 +206,8 @@ class OffsetsOwner(ABC):
 
     @abstractmethod
     def read_since(self, since_ms: int) -> frozenset[str] | None:
-        """The topics that it may have read since a time (wall clock), whether it committed or not;
-        None: it may be any."""
+        """The topics that the group may have read since a wall-clock time, with or without a commit;
+        None if they are unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,17 +261,17 @@ ROWS_AT_ONCE = 5_000
 
 
 def group_chunks(groups: Iterable[OffsetsOwner], limit: int = ROWS_AT_ONCE) -> Iterator[list[OffsetsOwner]]:
-    """The groups in portions, each small enough for one reactor turn."""
-    some: list[OffsetsOwner] = []
+    """The groups in chunks, each small enough for one reactor turn."""
+    chunk: list[OffsetsOwner] = []
     size = 0
     for group in groups:
-        some.append(group)
+        chunk.append(group)
         size += 1 + len(group.offsets)
         if size >= limit:
-            yield some
-            some, size = [], 0
-    if some:
-        yield some
+            yield chunk
+            chunk, size = [], 0
+    if chunk:
+        yield chunk
 
 
 def consumed_floors(
@@ -283,7 +283,7 @@ def consumed_floors(
     """The floor of each partition, by (topic, partition).
 
     :param since_ms: a group is live if it has members, or a commit at or after this time (wall clock).
-    :param meant: says of a topic's name and an offset whether the offset is for the present topic, not an earlier one.
+    :param is_current: returns whether an offset belongs to the present topic of that name, not to a deleted one.
     :param before: the floors of other groups, to which these are added.
     """
     found = before if before is not None else {}

@@ -15,12 +15,12 @@ from nebula.cluster.groups.assigned.member import AssignedMember
 MAX_REBALANCES = 2_000
 """Rebalances kept of all groups together.
 They take about 1 MB, and cover some hours of a cluster with a thousand groups."""
-OF_ONE_GROUP = 50
+MAX_GROUP_REBALANCES = 50
 """The maximum rebalances kept per group, so that one group that rebalances constantly does not evict the
 others' history."""
-NOTES = 5
+MAX_NOTES = 5
 """Notes kept of one rebalance."""
-TEXT_MAX = 300
+MAX_TEXT_LENGTH = 300
 """Characters kept of a text, because a client may send a reason of any length."""
 
 
@@ -36,7 +36,7 @@ class Cause(Enum):
     SESSION = "session"
     """A member was silent for longer than its session."""
     SYNC = "sync"
-    """A member joined and never asked what to read."""
+    """A member did not fetch its assignment, or did not release its partitions in time."""
     OTHER = "other"
 
 
@@ -65,12 +65,12 @@ class Rebalance:
 
     def note(self, text: str) -> None:
         """Note another event during the rebalance."""
-        if len(self.notes) < NOTES:
-            self.notes.append(text[:TEXT_MAX])
+        if len(self.notes) < MAX_NOTES:
+            self.notes.append(text[:MAX_TEXT_LENGTH])
 
 
 class RebalanceLog:
-    """The latest rebalances of one coordinator's groups. `heard` is called when a rebalance begins and when it ends."""
+    """The latest rebalances of one coordinator's groups. `listener` is called at the start and end of each."""
 
     def __init__(self, listener: Callable[[Rebalance], None] = lambda _rebalance: None) -> None:
         self._rows: deque[Rebalance] = deque()
@@ -79,11 +79,11 @@ class RebalanceLog:
 
     def begin(self, group: str, generation: int, members: int, cause: Cause, text: str, now: float) -> Rebalance:
         """Record the start of a rebalance. The caller fills in the returned entry as the rebalance proceeds."""
-        if self._counts[group] >= OF_ONE_GROUP:
+        if self._counts[group] >= MAX_GROUP_REBALANCES:
             self._drop(next(row for row in self._rows if row.group == group))
         elif len(self._rows) >= MAX_REBALANCES:
             self._drop(self._rows[0])
-        row = Rebalance(group, now, generation, members, cause, text[:TEXT_MAX])
+        row = Rebalance(group, now, generation, members, cause, text[:MAX_TEXT_LENGTH])
         self._rows.append(row)
         self._counts[group] += 1
         self._listener(row)
@@ -128,7 +128,7 @@ class EpochHistory:
         self._seen: WeakKeyDictionary[AnyAssignedGroup, SeenEpoch] = WeakKeyDictionary()
 
     def remember(self, group: AnyAssignedGroup) -> None:
-        """The group was loaded as it is."""
+        """Record the state of a group that was just loaded."""
         group.roster.take_changes()
         self._seen[group] = SeenEpoch(group.epoch, len(group.roster), group.topics_hash)
 
@@ -136,9 +136,9 @@ class EpochHistory:
         """Update the history after a change of the group."""
         seen = self._seen.get(group)
         if seen is None:  # a new one; members of the classic protocol were there before it
-            fresh = [member for member in group.roster.take_changes()[0] if not member.speaks_classic]
-            seen = self._seen[group] = SeenEpoch(group.epoch - 1, len(group.roster) - len(fresh), group.topics_hash)
-            self._changed(group, seen, fresh, [], now)
+            joined = [member for member in group.roster.take_changes()[0] if not member.speaks_classic]
+            seen = self._seen[group] = SeenEpoch(group.epoch - 1, len(group.roster) - len(joined), group.topics_hash)
+            self._changed(group, seen, joined, [], now)
         elif group.epoch != seen.epoch:
             self._changed(group, seen, *group.roster.take_changes(), now)
         if seen.rebalance is not None and group.state in ("Stable", "Empty"):
@@ -149,18 +149,19 @@ class EpochHistory:
         self,
         group: AnyAssignedGroup,
         seen: SeenEpoch,
-        fresh: list[AssignedMember[Any]],
-        gone: list[AssignedMember[Any]],
+        joined: list[AssignedMember[Any]],
+        departed: list[AssignedMember[Any]],
         now: float,
     ) -> None:
-        reasons = [_gone(group, member, now) for member in gone]
+        reasons = [_departure_reason(group, member, now) for member in departed]
         reasons += [
             (Cause.JOINED, f"new member {_display_name(member)} from {member.client_host.lstrip('/')}")
-            for member in fresh
+            for member in joined
         ]
         if not reasons:
-            other = group.topics_hash != seen.topics_hash
-            text = "the subscribed topics or their partition counts changed" if other else "a member's metadata changed"
+            text = "a member's metadata changed"
+            if group.topics_hash != seen.topics_hash:
+                text = "the subscribed topics or their partition counts changed"
             reasons = [(Cause.OTHER, text)]
         if seen.rebalance is None:
             cause, text = reasons.pop(0)
@@ -170,8 +171,8 @@ class EpochHistory:
         seen.epoch, seen.members, seen.topics_hash = group.epoch, len(group.roster), group.topics_hash
 
 
-def _gone(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:
-    """Why a member is not there any more."""
+def _departure_reason(group: AnyAssignedGroup, member: AssignedMember[Any], now: float) -> Reason:
+    """The reason why a member has left the group."""
     if member.revoke_until <= now:
         return Cause.SYNC, f"member {_display_name(member)} did not release its partitions in time"
     if group.ends_at(member) <= now:

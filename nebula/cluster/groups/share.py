@@ -157,7 +157,7 @@ def _partitions(rows: Iterable[Mapping[str, Any]]) -> list[TopicIdPartition]:
 
 SIMPLE = "simple"
 """The only assignor."""
-PAIRS = 256
+MAX_PAIRS = 256
 """The maximum members times partitions at which every member reads every partition.
 Each record wakes all of a partition's readers."""
 
@@ -200,7 +200,7 @@ class WaitingHeartbeat(NamedTuple):
 
 
 class ShareGroupHost(AssignedGroupHost, Protocol):
-    """A coordinator that can have the states of partitions made."""
+    """The further coordinator services that a share group needs."""
 
     def initialize_states(
         self, group: ShareGroup, rows: Sequence[NewState], then: Callable[[Sequence[int]], None]
@@ -212,13 +212,13 @@ class ShareGroupHost(AssignedGroupHost, Protocol):
 
 
 class ShareRoster(AssignedRoster[ShareMember, TopicIdPartition]):
-    """Any number of members may have a partition."""
+    """The members of a share group. Any number of them may have the same partition."""
 
     def free(self, member: ShareMember, tp: TopicIdPartition) -> bool:
         return True
 
     def _take(self, member: ShareMember, partitions: Iterable[TopicIdPartition]) -> None:
-        """Others may have them, too."""
+        """Do nothing: partitions have no exclusive owner."""
 
     def _release(self, member: ShareMember, partitions: Iterable[TopicIdPartition]) -> None:
         """Do nothing: no member waits for these partitions."""
@@ -273,7 +273,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return found
 
     def partition_of(self, topic: str, number: int) -> TopicIdPartition | None:
-        """Share groups commit no offsets."""
+        """Return None: share groups commit no offsets."""
         return None
 
     # ── members ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -396,9 +396,9 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         for name, (topic_id, number), _start, _spans in rows:
             numbers.setdefault((name, topic_id), []).append(number)
             self._starts.pop(TopicIdPartition(topic_id, number), None)
-        for (name, topic_id), more in numbers.items():
+        for (name, topic_id), added in numbers.items():
             before = self.initialized.get(topic_id, InitializedTopic(name, frozenset()))
-            self.initialized[topic_id] = after = before._replace(partitions=before.partitions.union(more))
+            self.initialized[topic_id] = after = before._replace(partitions=before.partitions.union(added))
             self._account_memory(PARTITION_BYTES * (len(after.partitions) - len(before.partitions)))
             self._note_initialized(changes_targets=True)
 
@@ -417,10 +417,10 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
     def end_topics(self, topic_ids: Iterable[bytes]) -> None:
         """Forget these topics. If a member subscribes to one again, its share state is initialized afresh."""
         for topic_id in topic_ids:
-            gone = self.initialized.pop(topic_id, None)
-            if gone is not None:
+            removed = self.initialized.pop(topic_id, None)
+            if removed is not None:
                 self._complete_at = -1
-                self._account_memory(-PARTITION_BYTES * len(gone.partitions))
+                self._account_memory(-PARTITION_BYTES * len(removed.partitions))
                 self._note_initialized(
                     any(tp.topic_id == topic_id for target in self.target_assignment.values() for tp in target)
                 )
@@ -436,7 +436,7 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         self._update_epoch(self._host.now())
         self.when_saved(then)
 
-    # ── what the log holds ──────────────────────────────────────────────────────────────────────────────────────────
+    # ── stored records ──────────────────────────────────────────────────────────────────────────────────────────────
 
     def _names(self) -> set[RecordName]:
         return super()._names() | {RecordName(ShareRecordKind.STATE_METADATA)}
@@ -486,7 +486,7 @@ class ShareAssignment:
     """
 
     epoch: int
-    """The group's. If that has risen meanwhile, the result is worth nothing."""
+    """The group epoch. If that has risen meanwhile, the result is discarded."""
     topics: Mapping[str, Sequence[TopicIdPartition]]
     """The partitions of each topic that may be read."""
     members: Mapping[str, frozenset[str]]
@@ -494,7 +494,7 @@ class ShareAssignment:
 
     @property
     def size(self) -> int:
-        """Members and partitions together; the work grows with them."""
+        """The number of members plus partitions, as an estimate of the work."""
         return len(self.members) + sum(map(len, self.topics.values()))
 
     def run(self) -> dict[str, MemberTarget]:
@@ -504,20 +504,19 @@ class ShareAssignment:
             by_subscription.setdefault(topics, []).append(member)
         together: dict[tuple[int, ...], list[TopicIdPartition]] = {}
         for name, partitions in sorted(self.topics.items()):
-            together.setdefault(tuple(at for at, topics in enumerate(by_subscription) if name in topics), []).extend(
-                partitions
-            )
+            subscriptions = tuple(at for at, topics in enumerate(by_subscription) if name in topics)
+            together.setdefault(subscriptions, []).extend(partitions)
         target_assignment: dict[str, set[TopicIdPartition]] = {member: set() for member in self.members}
         subscribers = list(by_subscription.values())
-        for kinds, partitions in together.items():
+        for subscriptions, partitions in together.items():
             candidates = sorted(
-                (member for at in kinds for member in subscribers[at]),
+                (member for at in subscriptions for member in subscribers[at]),
                 key=lambda each: (len(target_assignment[each]), each),
             )
             if candidates and partitions:  # start with the least loaded member
-                pairs = max(len(candidates), len(partitions) * min(len(candidates), max(1, PAIRS // len(partitions))))
+                readers_each = min(len(candidates), max(1, MAX_PAIRS // len(partitions)))
+                pairs = max(len(candidates), len(partitions) * readers_each)
                 for number in range(pairs):
-                    target_assignment[candidates[number % len(candidates)]].add(
-                        partitions[number * len(partitions) // pairs]
-                    )
+                    member = candidates[number % len(candidates)]
+                    target_assignment[member].add(partitions[number * len(partitions) // pairs])
         return {member: MemberTarget(partitions) for member, partitions in target_assignment.items()}

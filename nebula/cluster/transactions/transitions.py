@@ -115,20 +115,20 @@ EMPTY, ONGOING = TransactionStatus.EMPTY, TransactionStatus.ONGOING
 def begin(
     row: Transaction | None, producer: ProducerEpoch | None, timeout_ms: int, now_ms: int, fresh_id: int = NO_ID
 ) -> Transaction:
-    """InitProducerId: a producer takes the id over. Whoever had it before is fenced.
+    """Handle InitProducerId: a producer takes the ID over, and its previous owner is fenced.
 
     An open transaction is aborted first: the row returned is that of its end, and the client has to ask again.
 
-    :param producer: who the producer was, if it continues after an error (KIP-360).
-        It is not fenced by its own earlier tries.
-    :raises TransactionRefused: the asker was fenced, or the last transaction is still being ended.
+    :param producer: the producer's previous ID and epoch, if it continues after an error (KIP-360).
+        It is not fenced by its own earlier attempts.
+    :raises TransactionRefused: the producer was fenced, or the last transaction is still being ended.
     """
     if row is None:
-        return Transaction(producer_id=_taken(fresh_id), epoch=0, timeout_ms=timeout_ms, changed_ms=now_ms)
+        return Transaction(producer_id=_require_id(fresh_id), epoch=0, timeout_ms=timeout_ms, changed_ms=now_ms)
     if producer is not None and not _may_continue(row, producer):
         raise TransactionRefused(errors.PRODUCER_FENCED, f"epoch {producer.epoch} of the producer was fenced")
     if row.status.ending:
-        raise _busy()
+        raise _still_completing()
     if row.status is ONGOING:
         fenced = fence(row, now_ms)
         return fenced if producer is not None else replace(fenced, last_epoch=NO_ID)  # transaction rule 1
@@ -137,11 +137,11 @@ def begin(
         return row  # it missed the response with its new epoch
     last = producer.epoch if producer is not None else NO_ID
     if row.spent:
-        return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id, last_epoch=last)
+        return replace(row, producer_id=_require_id(fresh_id), epoch=0, previous_id=row.producer_id, last_epoch=last)
     return replace(row, epoch=row.epoch + 1, last_epoch=last)
 
 
-def _taken(fresh_id: int) -> int:
+def _require_id(fresh_id: int) -> int:
     if fresh_id == NO_ID:
         raise ProducerIdNeeded
     return fresh_id
@@ -153,12 +153,12 @@ def _may_continue(row: Transaction, producer: ProducerEpoch) -> bool:
     return producer.producer_id == row.previous_id and row.epoch == 0 and producer.epoch == row.last_epoch
 
 
-def _busy() -> TransactionRefused:
+def _still_completing() -> TransactionRefused:
     return TransactionRefused(errors.CONCURRENT_TRANSACTIONS, "the previous transaction is still completing; try again")
 
 
 def _check(row: Transaction | None, producer: ProducerEpoch) -> Transaction:
-    """The row, if it is this producer's. :raises TransactionRefused: it is not."""
+    """Return the row. :raises TransactionRefused: it belongs to another producer or epoch."""
     if row is None or row.producer_id != producer.producer_id:
         raise TransactionRefused(
             errors.INVALID_PRODUCER_ID_MAPPING,
@@ -172,12 +172,12 @@ def _check(row: Transaction | None, producer: ProducerEpoch) -> Transaction:
 def add(
     row: Transaction | None, producer: ProducerEpoch, partitions: Iterable[TransactionPartition], now_ms: int
 ) -> Transaction:
-    """AddPartitionsToTxn, and whatever does the same: the transaction has records there. The first ones begin it.
+    """Add partitions to the producer's transaction, as AddPartitionsToTxn does. The first addition begins it.
 
     :raises TransactionRefused: the producer is fenced or unknown, or its last transaction is still being ended.
     """
     if row is not None and row.status.ending and producer == row.producer:
-        raise _busy()
+        raise _still_completing()
     row, wanted = _check(row, producer), frozenset(partitions)
     if row.status is ONGOING:
         if wanted <= row.partitions:
@@ -189,10 +189,10 @@ def add(
 def verify(row: Transaction | None, producer: ProducerEpoch, partitions: Iterable[TransactionPartition]) -> None:
     """Check that a transaction is open and has these partitions, before one of them takes its first batch.
 
-    :raises TransactionRefused: it has not: the batch is late, or its client forgot to add the partition.
+    :raises TransactionRefused: the check fails, because the batch is late or its client forgot to add the partition.
     """
     if row is not None and row.status.ending and producer == row.producer:
-        raise _busy()
+        raise _still_completing()
     row = _check(row, producer)
     if row.status is not ONGOING or not row.partitions.issuperset(partitions):
         raise TransactionRefused(errors.TRANSACTION_ABORTABLE, "the partition was not added to the transaction")
@@ -209,14 +209,14 @@ def end(
 ) -> Transaction:
     """Handle EndTxn. For a retry of a request that has already taken effect, return the row unchanged.
 
-    :param next_epoch: the client uses the KIP-890 protocol, and continues with the epoch from the response. :raises
-    TransactionRefused: the producer is fenced or unknown, nothing is open, it was ended otherwise, or is still being
-    ended.
+    :param next_epoch: the client uses the KIP-890 protocol, and continues with the epoch from the response.
+    :raises TransactionRefused: the producer is fenced or unknown, or its transaction is not open, had the other
+        outcome, or is still being ended.
     """
     if row is not None and next_epoch and _ended_before(row, producer):
         _check_same_end(row, commit)
         if row.epoch > LAST_EPOCH:  # `fence` took the last epoch for its markers (rule 3)
-            return replace(row, producer_id=_taken(fresh_id), epoch=0, previous_id=row.producer_id)
+            return replace(row, producer_id=_require_id(fresh_id), epoch=0, previous_id=row.producer_id)
         return row
     known = _check(row, producer)
     if known.status is ONGOING:
@@ -225,7 +225,7 @@ def end(
         _check_same_end(known, commit)
         return known
     if known.status.ending:
-        raise _busy()  # it has its next epoch since the decision, and ends a transaction of which nothing was taken yet
+        raise _still_completing()  # the request ends the next transaction, which cannot have begun yet
     if commit:
         raise TransactionRefused(errors.INVALID_TXN_STATE, "there is no transaction to commit")
     return complete(_decide(replace(known, started_ms=now_ms), commit, fresh_id, now_ms, next_epoch), now_ms)
@@ -248,7 +248,7 @@ def _check_same_end(row: Transaction, commit: bool) -> None:
             f"the transaction is in state {was}, and cannot be {'committed' if commit else 'aborted'}",
         )
     if row.status.ending:
-        raise _busy()
+        raise _still_completing()
 
 
 def _decide(row: Transaction, commit: bool, fresh_id: int, now_ms: int, next_epoch: bool) -> Transaction:
@@ -256,7 +256,7 @@ def _decide(row: Transaction, commit: bool, fresh_id: int, now_ms: int, next_epo
     row = replace(row, status=status, changed_ms=now_ms)
     if not next_epoch:
         return row
-    next_id = _taken(fresh_id) if row.spent else NO_ID
+    next_id = _require_id(fresh_id) if row.spent else NO_ID
     return replace(row, epoch=row.epoch + 1, last_epoch=row.epoch, next_id=next_id)
 
 
@@ -269,7 +269,7 @@ def fence(row: Transaction, now_ms: int) -> Transaction:
 
 
 def complete(row: Transaction, now_ms: int) -> Transaction:
-    """Every partition has its marker."""
+    """Complete a transaction whose partitions all have their markers."""
     status = TransactionStatus.COMPLETE_COMMIT if row.status.committed else TransactionStatus.COMPLETE_ABORT
     row = replace(row, status=status, partitions=frozenset(), changed_ms=now_ms)
     if row.next_id == NO_ID:

@@ -193,7 +193,7 @@ class PositionTests(QueueTestCase):
     def test_offsets_that_are_not_stored_do_not_count(self):
         """If this failed, a refused commit or deletion would change a group's position until the next failover."""
         self.commit(1)
-        self.patch(shard, "BATCH_MAX", 1)
+        self.patch(shard, "MAX_BATCH_BYTES", 1)
         self.assert_errors(self.commit(2), errors.INVALID_COMMIT_OFFSET_SIZE)
         self.assert_errors(
             self.ask("OffsetDelete", group_id="c", topics=[{"name": "t", "partitions": [{}]}]), errors.MESSAGE_TOO_LARGE

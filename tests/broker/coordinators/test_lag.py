@@ -106,7 +106,7 @@ class LagTests(test_health.StandIn):
 
     def test_groups_with_members_are_reported_first(self) -> None:
         """If this failed, a new coordinator would report no lag until it has read the records of all its groups."""
-        self.patch(lag, "PART", 3)
+        self.patch(lag, "PAIRS_PER_PART", 3)
         active, answers = self.add_groups(1, {"m": None}), [succeed([(10, 1.0, 0)] * 2), Deferred()]
         self.answer = lambda *_: answers.pop(0)
         self.assertEqual(list(self.watch.by_group()), active)

@@ -411,8 +411,8 @@ class DeletionTests(ShardTestCase):
     def test_a_deleted_topic_with_many_offsets(self) -> None:
         """If this failed, their deletion would hold the node up,
         or take those of a new topic of the same name along."""
-        self.patch(consumer_groups, "EXPIRED_MAX", 2)
-        self.patch(consumer_groups, "UNITS", 10)
+        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 2)
+        self.patch(consumer_groups, "UNITS_PER_TICK", 10)
         shard = self.loaded()
         group, (old, new) = shard.group("g"), (Committed(7, -1, "", self.wall, bytes([n]) * 16) for n in (1, 2))
         shard.commit(group, {("t", n): old for n in range(6)})
@@ -437,7 +437,7 @@ class DeletionTests(ShardTestCase):
             (joined,) = self.join(shard, f"g{number}")
             shard.group(f"g{number}").leave(joined.member_id, None, self.time)
         self.node.run()
-        self.patch(consumer_groups, "UNITS", 20)
+        self.patch(consumer_groups, "UNITS_PER_TICK", 20)
         self.time += SWEEP_S
         for left in (3, 1, 0, 0):
             self.shards.tick()
@@ -522,7 +522,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_more_than_a_batch(self) -> None:
         """If this failed, a group of many partitions would stop the node when it expires, or never be gone."""
-        self.patch(consumer_groups, "EXPIRED_MAX", 3)
+        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 3)
         shard = self.loaded()
         for partition in range(8):
             self.commit(shard, "g", 1, partition)
@@ -533,7 +533,7 @@ class ExpiryTests(ShardTestCase):
 
     def test_while_nothing_can_be_written(self) -> None:
         """If this failed, a sweep without a majority would try the same offsets again and again within one turn."""
-        self.patch(consumer_groups, "EXPIRED_MAX", 1)
+        self.patch(consumer_groups, "MAX_DELETED_AT_ONCE", 1)
         shard = self.loaded()
         self.commit(shard, "g", 1, 0)
         self.commit(shard, "g", 1, 1)
@@ -589,7 +589,7 @@ class MemoryTests(ShardTestCase):
     def test_one_address_does_not_take_all(self) -> None:
         """Broken: whoever joins hundreds of groups with half a megabyte each takes the node's memory,
         or keeps other members out."""
-        self.patch(consumer_groups, "MEMBERS", 100_000)
+        self.patch(consumer_groups, "MAX_MEMBERS_BYTES", 100_000)
         shard = self.loaded()
 
         def accepted(host: str) -> int:

@@ -20,7 +20,7 @@ from nebula.broker.coordinators.calls import (
     write_markers,
 )
 from nebula.broker.coordinators.coalescing import Coalescer
-from nebula.broker.coordinators.transaction_coordinators import LATE_S
+from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_CHECK_S
 from nebula.broker.coordinators.transaction_shard import RESERVATION_S, TransactionShard
 from nebula.broker.kafka.client_sockets import PERMIT_RETRY_S
 from nebula.broker.replicas.replica import Appends
@@ -183,7 +183,7 @@ class WideTestCase(TransactionTestCase):
     def fail_over(self) -> None:
         """The coordinator knows only what its log has."""
         self.node.transactions._led._shards.clear()
-        self.node.transactions._changes.any = True
+        self.node.transactions._changes.is_pending = True
         self.settle()
 
 
@@ -227,7 +227,7 @@ class ReservationTests(WideTestCase):
         """If this failed, idle IDs would keep their partitions in memory,
         and a producer every topic that it ever wrote to."""
         self.assertEqual((self.first(0), self.first(1), self.end()), (0, 0, 0))
-        self.node.step_on(RESERVATION_S + LATE_S)
+        self.node.step_on(RESERVATION_S + TIMEOUT_CHECK_S)
         self.assertEqual(self.first(2), 0)
         self.fail_over()
         self.assertEqual(self.state()["topics"], [{"topic": "t", "partitions": [2]}])

@@ -6,7 +6,12 @@ from twisted.internet.defer import Deferred, fail, succeed
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.coordinators import calls, transaction_coordinators, transaction_shard
-from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S, MAX_TRANSACTION_TIMEOUT_MS
+from nebula.broker.coordinators.transaction_coordinators import (
+    EXPIRY_CHECK_S,
+    EXPIRY_MS,
+    MAX_TRANSACTION_TIMEOUT_MS,
+    TIMEOUT_CHECK_S,
+)
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.commands import DeleteTopic, SetConfigs
 from nebula.cluster.groups.records import TOPIC as OFFSETS
@@ -117,7 +122,7 @@ class CoordinatorTests(CoordinatorTestCase):
         self.add(0)
         self.now_ms += 10**6
         self.add(1)
-        for seconds, status in ((59, "Ongoing"), (LATE_S, "CompleteAbort")):
+        for seconds, status in ((59, "Ongoing"), (TIMEOUT_CHECK_S, "CompleteAbort")):
             self.node.step_on(seconds)
             self.node.step_on()
             self.assertEqual(self.status(), status)
@@ -128,7 +133,7 @@ class CoordinatorTests(CoordinatorTestCase):
         self.setUp()
         for passed_ms, status in ((EXPIRY_MS + 4, "Empty"), (1, "")):
             self.now_ms += passed_ms
-            self.node.step_on(EXPIRY_S + 1)
+            self.node.step_on(EXPIRY_CHECK_S + 1)
             self.assertEqual(self.status(), status)
 
     def test_the_next_coordinator_continues_the_timeout(self):
@@ -345,7 +350,7 @@ class RemoteCoordinatorTests(ApiTestCase):
         self.add_nodes()
         self.node.create(TRANSACTION_STATES, replicas=("n2",))
         self.node.cluster.hinted([(self.node.cluster.topic(TRANSACTION_STATES).partitions[0].group, 1, "n2")])
-        self.patch(transaction_coordinators, "ENTER_S", 0)
+        self.patch(transaction_coordinators, "ENTER_TIMEOUT_S", 0)
         cases = (
             (TRANSACTION_PARTITIONS - 1, 11, calls.enter_transaction),
             (TRANSACTION_PARTITIONS, 11, calls.verify_transaction),

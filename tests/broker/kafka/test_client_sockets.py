@@ -17,7 +17,7 @@ from typing import Any, cast
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native, wire
-from nebula.broker.coordinators.transaction_coordinators import ENTER_S
+from nebula.broker.coordinators.transaction_coordinators import ENTER_TIMEOUT_S
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.kafka import client_sockets
 from nebula.broker.kafka.client_sockets import ClientSockets
@@ -452,7 +452,7 @@ class ClientSocketsTests(SocketCase):
         self.turn()
         self.assertEqual((self.leader.generic, self.leader.replica.end), (0, end))  # it waits for a permit
         self.leader.run()
-        self.leader.clock.pump([0, ENTER_S, 0])
+        self.leader.clock.pump([0, ENTER_TIMEOUT_S, 0])
         self.turn(2)
         self.assertEqual((self.leader.generic, self.leader.replica.end), (1, end))
 

@@ -63,7 +63,7 @@ class GroupOffsetsTests(SynchronousTestCase):
         self.commit(5)
         self.node.groups._led.follow(0, None)  # as between an election and the first commit of its term
         self.assertEqual(listed(), (errors.COORDINATOR_LOAD_IN_PROGRESS, []))
-        self.node.groups._changes.any = True
+        self.node.groups._changes.is_pending = True
         self.node.groups.tick()
         self.assertEqual(listed(), (0, ["g"]))
 

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 from twisted.internet.defer import Deferred, fail
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.coordinators.transaction_coordinators import EXPIRY_MS, EXPIRY_S, LATE_S
+from nebula.broker.coordinators.transaction_coordinators import EXPIRY_CHECK_S, EXPIRY_MS, TIMEOUT_CHECK_S
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.cluster.transactions.records import TOPIC as STATES
 from nebula.cluster.transactions.records import read_value
@@ -355,9 +355,9 @@ class TimeTests(TransactionTestCase):
         self.add(0)
         self.publish(b"a")
         self.wall += 3_600_000  # somebody sets the clock
-        self.node.step_on(60 - 2 * LATE_S)
+        self.node.step_on(60 - 2 * TIMEOUT_CHECK_S)
         self.assertEqual(self.state()["transaction_state"], "Ongoing")
-        self.node.step_on(3 * LATE_S)
+        self.node.step_on(3 * TIMEOUT_CHECK_S)
         self.settle()
         self.assertEqual((self.state()["transaction_state"], self.read()), ("CompleteAbort", []))
         self.assertEqual(self.end(version=5), errors.INVALID_TXN_STATE)
@@ -376,7 +376,7 @@ class TimeTests(TransactionTestCase):
     def test_ids_expire(self) -> None:
         """If this failed, programs that make an id for each run would fill the coordinators' memory."""
         self.wall += EXPIRY_MS
-        self.node.step_on(EXPIRY_S)
+        self.node.step_on(EXPIRY_CHECK_S)
         self.node.step_on(0.1)
         self.assertEqual(self.state()["error_code"], errors.TRANSACTIONAL_ID_NOT_FOUND)
 
@@ -401,7 +401,7 @@ class OffsetTests(TransactionTestCase):
         """The coordinators know only what their logs have."""
         for coordinated in (self.node.groups, self.node.transactions):
             coordinated._led._shards.clear()
-            coordinated._changes.any = True
+            coordinated._changes.is_pending = True
         self.node.step_on()
 
     def test_with_the_transaction(self) -> None:

@@ -64,7 +64,7 @@ COORDINATORS = (
            VerifiedPartitions.leader_changed, "self.permits.clear()", "pass",
            (Test(f"{COSTS}.VerificationTests.test_a_leader_change_ends_it"),)),
     Mutant("a verified partition accepts any epoch",
-           VerifiedPartitions.of, " and (known.name, known.epoch) == (_encoded(name), asker.epoch)", "",
+           VerifiedPartitions.of, " and (known.name, known.epoch) == (_encoded(name), producer.epoch)", "",
            (Test(f"{COSTS}.VerificationTests.test_another_epoch"),)),
     Mutant("a partition counts as verified though the common request was refused",
            TransactionCoordinators._enter_all, "return False", "return True",

@@ -42,7 +42,7 @@ USERS_SINCE = 3
 """The first version that supports the resource type USER."""
 MAX_ACLS_PER_REQUEST = 1000
 """The maximum number of ACLs or filters per request, which becomes one controller command."""
-Word = TypeVar("Word", bound=IntEnum)
+AclEnum = TypeVar("AclEnum", bound=IntEnum)
 EXACT, DEFAULT, ANY = 0, 1, 2
 """The match types of a quota filter's component: the exact name, the default, or either."""
 
@@ -135,10 +135,10 @@ def _matching_acl_row(rule: Rule) -> bodies.DeleteAclsResponseMatchingAcls:
     }
 
 
-def _word(kind: type[Word], number: int, *not_these: Word) -> Word:
+def _enum_member(kind: type[AclEnum], number: int, *excluded: AclEnum) -> AclEnum:
     """Convert a wire code to an enum member. :raises CallRefused: the code is unknown or not allowed here."""
     member = kind._value2member_map_.get(number)
-    if not isinstance(member, kind) or member in not_these:
+    if not isinstance(member, kind) or member in excluded:
         raise CallRefused(errors.INVALID_REQUEST, f"{number} is not a valid {kind.__name__.lower()} here.")
     return member
 
@@ -151,9 +151,9 @@ def _filter(row: Any) -> Filter:
     return Filter(
         row["principal_filter"],
         host if host is None else plain_if_address(host),
-        _word(Operation, row["operation"]),
-        _word(Resource, row["resource_type_filter"]),
-        _word(Pattern, row["pattern_type_filter"]),
+        _enum_member(Operation, row["operation"]),
+        _enum_member(Resource, row["resource_type_filter"]),
+        _enum_member(Pattern, row["pattern_type_filter"]),
         row["resource_name_filter"],
         PERMISSIONS[row["permission_type"]],
     )
@@ -165,7 +165,7 @@ def parse_rule(row: Any) -> Rule:
 
     :raises CallRefused: the ACL could never match, or is ambiguous.
     """
-    resource = _word(Resource, row["resource_type"], Resource.ANY)
+    resource = _enum_member(Resource, row["resource_type"], Resource.ANY)
     name = row["resource_name"]
     principal = row["principal"]
     problem = ""
@@ -184,9 +184,9 @@ def parse_rule(row: Any) -> Rule:
     return Rule(
         principal,
         _host(row["host"]),
-        _word(Operation, row["operation"], Operation.ANY),
+        _enum_member(Operation, row["operation"], Operation.ANY),
         resource,
-        _word(Pattern, row["resource_pattern_type"], Pattern.ANY, Pattern.MATCH),
+        _enum_member(Pattern, row["resource_pattern_type"], Pattern.ANY, Pattern.MATCH),
         name,
         row["permission_type"] == ALLOW,
     )
@@ -257,7 +257,7 @@ class QuotaApi:
             command = AlterQuotas(
                 tuple(entity), tuple((op["key"], None if op["remove"] else op["value"]) for op in entry["ops"])
             )
-            if problem := quota_change_error(command) or _no_address(command):
+            if problem := quota_change_error(command) or _address_error(command):
                 raise ClusterChangeRefused(problem)
             if not body["validate_only"]:
                 result_or_raise(await self.cluster.submit(command))
@@ -273,7 +273,7 @@ def _quota(entity: Entity, values: dict[str, float]) -> bodies.DescribeClientQuo
     }
 
 
-def _no_address(command: AlterQuotas) -> str:
+def _address_error(command: AlterQuotas) -> str:
     """Why a new address quota could never apply to a client; empty if it can."""
     for kind, name in command.entity:
         if kind == IP and name is not None and any(value is not None for _key, value in command.values):

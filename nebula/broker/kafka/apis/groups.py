@@ -69,7 +69,10 @@ class GroupApi:
             "leader": joined.leader,
             "skip_assignment": joined.skip_assignment,
             "member_id": joined.member_id,
-            "members": [{"member_id": m, "group_instance_id": i, "metadata": data} for m, i, data in joined.members],
+            "members": [
+                {"member_id": member_id, "group_instance_id": instance_id, "metadata": metadata}
+                for member_id, instance_id, metadata in joined.members
+            ],
         }
 
     def _join(self, name: str, request: JoinRequest) -> Deferred[JoinResult]:
@@ -107,15 +110,15 @@ class GroupApi:
         }
 
     def heartbeat(self, body: bodies.HeartbeatRequest, version: int, caller: Caller) -> bodies.HeartbeatResponse:
-        beat = body["member_id"], body.get("group_instance_id"), body["generation_id"], self.groups.now()
+        arguments = body["member_id"], body.get("group_instance_id"), body["generation_id"], self.groups.now()
         try:
             group = self._require_group(body["group_id"])
             if isinstance(group, ConsumerGroup):
-                heartbeat_classic(group, *beat)
+                heartbeat_classic(group, *arguments)
             else:
                 if member := group.members.get(body["member_id"]):
                     member.line = caller.connection
-                group.heartbeat(*beat)
+                group.heartbeat(*arguments)
         except GroupError as refused:
             # Hide COORDINATOR_LOAD_IN_PROGRESS, as Kafka does: the session restarts once the group is loaded, and
             # aiokafka treats the error as fatal.
@@ -195,14 +198,14 @@ class GroupApi:
         stable = group.state == "Stable"
         members: list[bodies.DescribeGroupsResponseMembers] = [
             {
-                "member_id": m.member_id,
-                "group_instance_id": m.instance_id,
-                "client_id": m.client_id,
-                "client_host": m.client_host,
-                "member_metadata": m.metadata(group.protocol) if stable else b"",
-                "member_assignment": m.assignment,
+                "member_id": member.member_id,
+                "group_instance_id": member.instance_id,
+                "client_id": member.client_id,
+                "client_host": member.client_host,
+                "member_metadata": member.metadata(group.protocol) if stable else b"",
+                "member_assignment": member.assignment,
             }
-            for m in group.members.values()
+            for member in group.members.values()
         ]
         return {
             **row,

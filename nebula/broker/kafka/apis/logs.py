@@ -198,7 +198,7 @@ class LogApi:
             rows: list[bodies.DescribeProducersResponsePartitions] = []
             topics.append({"name": asked["name"], "partitions": rows})
             for index in asked["partition_indexes"]:
-                row = self._producers(asked["name"], index) if count < MAX_PRODUCERS else _too_many(index)
+                row = self._producers(asked["name"], index) if count < MAX_PRODUCERS else _too_many_producers(index)
                 rows.append(row)
                 count += len(row["active_producers"])
         return {"topics": topics}
@@ -244,7 +244,7 @@ class LogApi:
         topics: dict[str, list[bodies.DescribeLogDirsResponsePartitions]] = {}
         async for tp, replica in Pace(self.turns).through(self.replicas.by_name.items(), 5):
             if (wanted is None or tp in wanted) and not replica.stopped:
-                topics.setdefault(tp.topic, []).append(_replica(tp.partition, replica))
+                topics.setdefault(tp.topic, []).append(_replica_row(tp.partition, replica))
         usage = shutil.disk_usage(self.settings.data_dir)
         found: bodies.DescribeLogDirsResponseResults = {
             "error_code": 0,
@@ -268,13 +268,13 @@ class LogApi:
         for moved in body["dirs"]:
             for row in moved["topics"]:
                 for index in row["partitions"]:
-                    code = self._move(moved["path"], row["name"], index)
+                    code = self._move_error(moved["path"], row["name"], index)
                     topics.setdefault(row["name"], []).append({"partition_index": index, "error_code": code})
         return {
             "results": [{"topic_name": name, "partitions": parts} for name, parts in topics.items()],
         }
 
-    def _move(self, path: str, name: str, index: int) -> int:
+    def _move_error(self, path: str, name: str, index: int) -> int:
         if path != self._directory():
             return errors.LOG_DIR_NOT_FOUND
         topic = self.cluster.topic(name)
@@ -288,13 +288,15 @@ async def _set_offset(
 ) -> None:
     """Write the offset into `row`. Log corruption fails only this row."""
     try:
-        await _find(replica, timestamp, row, committed)
+        await _find_offset(replica, timestamp, row, committed)
     except (CorruptLog, NotLocal, OSError) as error:
         replica.read_failed(error)
         row["error_code"] = errors.KAFKA_STORAGE_ERROR
 
 
-async def _find(replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool) -> None:
+async def _find_offset(
+    replica: Replica, timestamp: int, row: bodies.ListOffsetsResponsePartitions, committed: bool
+) -> None:
     log = replica.log
     if timestamp == LATEST:
         row["offset"], row["leader_epoch"] = _visible_end(replica, committed), replica.term
@@ -323,7 +325,7 @@ def _visible_end(replica: Replica, committed: bool) -> Offset:
     return replica.producers.last_stable(high) if committed else high
 
 
-def _too_many(index: int) -> bodies.DescribeProducersResponsePartitions:
+def _too_many_producers(index: int) -> bodies.DescribeProducersResponsePartitions:
     text = f"the response already has {MAX_PRODUCERS} or more producers: request this partition separately"
     return {
         "partition_index": index,
@@ -333,7 +335,7 @@ def _too_many(index: int) -> bodies.DescribeProducersResponsePartitions:
     }
 
 
-def _replica(index: int, replica: Replica) -> bodies.DescribeLogDirsResponsePartitions:
+def _replica_row(index: int, replica: Replica) -> bodies.DescribeLogDirsResponsePartitions:
     behind = max(0, replica.high_watermark - replica.end.offset)
     return {
         "partition_index": index,

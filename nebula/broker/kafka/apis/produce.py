@@ -20,7 +20,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.transaction_coordinators import AGAIN, TransactionCoordinators
+from nebula.broker.coordinators.transaction_coordinators import RETRIABLE_ERRORS, TransactionCoordinators
 from nebula.broker.kafka.connection import Caller, NamedPartition, header_of, requests_paused
 from nebula.broker.kafka.leader_hints import LeaderHints
 from nebula.broker.kafka.partition_servers import PartitionServers
@@ -501,7 +501,7 @@ def _try(append: AppendBatch, refuse: RefuseBatch) -> None:
 
 def _produce_error_code(code: int, version: int) -> int:
     """Translate the coordinator's error code to one that producers understand in a Produce response."""
-    if code in AGAIN:
+    if code in RETRIABLE_ERRORS:
         return errors.NOT_ENOUGH_REPLICAS
     if code == errors.TRANSACTION_ABORTABLE and version < ABORTABLE_SINCE:
         return errors.INVALID_TXN_STATE

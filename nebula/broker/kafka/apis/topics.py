@@ -46,16 +46,16 @@ from nebula.model import GroupID, NebulaError, NodeName
 from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
 
-LEADERS_S = 1.0
+MAX_LEADER_WAIT_S = 1.0
 """How long CreateTopics waits for the new partitions' leaders before it responds anyway."""
 MAX_TOPICS = 2000
 """The maximum number of topics per request, since the response includes all configs of each."""
-DESCRIBED = 500
+MAX_DESCRIBED_TOPICS = 500
 """Topics per request whose configs are returned. Each has about forty."""
 
 
 PREFERRED, UNCLEAN = 0, 1
-WAIT_S = 10.0
+MAX_TRANSFER_WAIT_S = 10.0
 """The maximum wait for leadership transfers, whatever the client requests. They take a few round trips."""
 
 
@@ -82,11 +82,11 @@ class TopicApi:
 
     async def create_topics(self, body: bodies.CreateTopicsRequest, version: int, caller: Caller) -> Any:
         """Handle CreateTopics. The response waits until the new partitions have leaders."""
-        state, count, made = self.cluster.state, len({topic["name"] for topic in body["topics"]}), dict[str, int]()
+        state, count, created = self.cluster.state, len({topic["name"] for topic in body["topics"]}), dict[str, int]()
         if count > MAX_TOPICS:
             text = f"One request can create at most {MAX_TOPICS} topics."
             return self.CREATED.refuse_all(body, errors.POLICY_VIOLATION, text)
-        if sum(map(self._asked_for, body["topics"])) > MAX_PARTITIONS:
+        if sum(map(self._requested_partitions, body["topics"])) > MAX_PARTITIONS:
             return self.CREATED.refuse_all(
                 body, errors.POLICY_VIOLATION, "Excessively large number of partitions per request."
             )
@@ -108,10 +108,10 @@ class TopicApi:
             if not body["validate_only"]:
                 self.quotas.change(caller, "CreateTopics", version, len(command.partitions))
                 await self.topics.create(command)
-                row["topic_id"], made[name] = bytes.fromhex(command.topic_id), 1
+                row["topic_id"], created[name] = bytes.fromhex(command.topic_id), 1
             if not self.authorizer.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
                 return {**row, "topic_config_error_code": errors.TOPIC_AUTHORIZATION_FAILED}
-            if count <= DESCRIBED:
+            if count <= MAX_DESCRIBED_TOPICS:
                 row["configs"] = described(*command.configs.items())
             return {
                 **row,
@@ -120,14 +120,14 @@ class TopicApi:
             }
 
         response = await self.CREATED.each(body, create, twice="Duplicate topic name.", turns=self.turns)
-        await self._have_leaders(made)
+        await self._wait_for_leaders(created)
         return response
 
-    def _asked_for(self, wanted: bodies.CreateTopicsRequestTopics) -> int:
+    def _requested_partitions(self, wanted: bodies.CreateTopicsRequestTopics) -> int:
         count = wanted["num_partitions"]
         return len(wanted["assignments"]) or (self.settings.partitions if count == -1 else max(0, count))
 
-    async def _have_leaders(self, partitions: dict[str, int]) -> None:
+    async def _wait_for_leaders(self, partitions: dict[str, int]) -> None:
         """Wait until these topics have at least the given partition counts, all with leaders: clients produce
         immediately (gotcha 34).
         """
@@ -143,7 +143,7 @@ class TopicApi:
                 left.pop()
             return not left
 
-        await self.cluster.wait_until(all_led, LEADERS_S)
+        await self.cluster.wait_until(all_led, MAX_LEADER_WAIT_S)
 
     async def delete_topics(self, body: bodies.DeleteTopicsRequest, version: int, caller: Caller) -> Any:
         """DeleteTopics: by name, or from version 6 by id. A topic's schedules go with it."""
@@ -187,20 +187,20 @@ class TopicApi:
 
     async def create_partitions(self, body: bodies.CreatePartitionsRequest, version: int, caller: Caller) -> Any:
         """Handle CreatePartitions. The response waits until the new partitions have leaders."""
-        load, made = count_leaderships(self.cluster.state), dict[str, int]()
+        load, created = count_leaderships(self.cluster.state), dict[str, int]()
 
         async def grow(wanted: bodies.CreatePartitionsRequestTopics) -> None:
-            command = self._growth(wanted["name"], wanted["count"], wanted["assignments"], load)
+            command = self._plan_growth(wanted["name"], wanted["count"], wanted["assignments"], load)
             if not body["validate_only"]:
                 self.quotas.change(caller, "CreatePartitions", version, len(command.partitions))
                 await self.topics.create(command)
-                made[wanted["name"]] = wanted["count"]
+                created[wanted["name"]] = wanted["count"]
 
         response = await self.GROWN.each(body, grow, twice="Duplicate topic name.", turns=self.turns)
-        await self._have_leaders(made)
+        await self._wait_for_leaders(created)
         return response
 
-    def _growth(
+    def _plan_growth(
         self,
         name: str,
         count: int,
@@ -214,32 +214,31 @@ class TopicApi:
         if name in COORDINATED:
             text = (
                 f"The partition count of {name} cannot be changed, because it determines the coordinator of each group "
-                "or transactional "
-                "id."
+                "or transactional id."
             )
             raise CallRefused(errors.INVALID_REQUEST, text)
         if topic.holds_schedules:
             raise PartitionCountRefused(ONE_PARTITION)
         if MIRROR in topic.own:
             raise PartitionCountRefused(f"{name} is a mirror. Add the partitions at its source.")
-        have = len(topic.partitions)
-        if count == have:
-            raise PartitionCountRefused(f"Topic already has {have} partition(s).")
-        if count < have:
+        present = len(topic.partitions)
+        if count == present:
+            raise PartitionCountRefused(f"Topic already has {present} partition(s).")
+        if count < present:
             raise PartitionCountRefused(
-                f"The topic {name} currently has {have} partition(s); {count} would not be an increase."
+                f"The topic {name} currently has {present} partition(s); {count} would not be an increase."
             )
         if count > MAX_PARTITIONS:
             raise PartitionCountRefused(f"A topic can have at most {MAX_PARTITIONS} partitions, not {count}.")
         factor = len(topic.partitions[0].replicas)
         if assignments is None:
-            replicas = place_partitions(state, count - have, factor, load)
-        elif len(assignments) != count - have:
-            text = f"Attempted to add {count - have} partition(s), but {len(assignments)} assignment(s) were given."
+            replicas = place_partitions(state, count - present, factor, load)
+        elif len(assignments) != count - present:
+            text = f"Attempted to add {count - present} partition(s), but {len(assignments)} assignment(s) were given."
             raise PlacementRefused(text)
         else:
             replicas = tuple(nodes_with_ids(state, row["broker_ids"], factor) for row in assignments)
-        return AddPartitions(name, have, tuple((0, names) for names in replicas))
+        return AddPartitions(name, present, tuple((0, names) for names in replicas))
 
 
 @dataclass(eq=False, repr=False)
@@ -263,22 +262,24 @@ class PlacementApi:
         """Handle AlterPartitionReassignments. The response is sent once the goal is committed;
         ListPartitionReassignments shows the progress.
         """
-        free = body.get("allow_replication_factor_change", True)
+        may_change_factor = body.get("allow_replication_factor_change", True)
 
         async def move(name: str, wanted: bodies.AlterPartitionReassignmentsRequestPartitions) -> None:
-            await self.topics.create(self._reassignment(name, wanted["partition_index"], wanted["replicas"], free))
+            await self.topics.create(
+                self._reassignment(name, wanted["partition_index"], wanted["replicas"], may_change_factor)
+            )
 
         moved = await self.MOVED.each_partition(body, move)
-        return {"allow_replication_factor_change": free, "error_code": 0, "error_message": None, **moved}
+        return {"allow_replication_factor_change": may_change_factor, "error_code": 0, "error_message": None, **moved}
 
-    def _reassignment(self, name: str, index: int, replicas: list[int] | None, free: bool) -> Reassign:
+    def _reassignment(self, name: str, index: int, replicas: list[int] | None, may_change_factor: bool) -> Reassign:
         info = self._partition(name, index)
         if replicas is None:
             if not info.target:
                 raise NoReassignment("No partition reassignment is in progress.")
             return Reassign(name, index, ())
         names = nodes_with_ids(self.cluster.state, replicas)
-        if not free and len(names) != len(info.replicas):
+        if not may_change_factor and len(names) != len(info.replicas):
             raise ReplicaCountRefused(f"The replication factor would change from {len(info.replicas)} to {len(names)}.")
         state = self.cluster.state
         takes_offset = set(names) != set(info.replicas) and not state.changes_members_in_markers(info.group)
@@ -352,7 +353,7 @@ class PlacementApi:
             if wanted is not None or row["error_code"] != errors.ELECTION_NOT_NEEDED:
                 topics.setdefault(name, []).append(row)
         await self._ask_leaders(moving)
-        wait_s = min(WAIT_S, max(0.0, body.get("timeout_ms", 60_000) / 1000))
+        wait_s = min(MAX_TRANSFER_WAIT_S, max(0.0, body.get("timeout_ms", 60_000) / 1000))
         await self.cluster.wait_until(lambda: all(map(self._is_elected, moving)), wait_s)
         for group, row in moving.items():
             if not self._is_elected(group):

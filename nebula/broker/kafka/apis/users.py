@@ -35,7 +35,7 @@ from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS, NUMBERS, deriv
 AUTHENTICATION_DISABLED = "Authentication is disabled on this listener: connect without a user name."
 MAX_TOKEN_LIFETIME_MS = 7 * 86_400_000
 """delegation.token.max.lifetime.ms of Kafka."""
-RENEWED_MS = 86_400_000
+TOKEN_EXPIRY_MS = 86_400_000
 """Kafka's delegation.token.expiry.time.ms: the lifetime of a new or renewed token, unless less is requested."""
 USER = "User"
 """The only kind of principal."""
@@ -84,20 +84,20 @@ class UserApi:
         self, body: bodies.AlterUserScramCredentialsRequest, version: int, caller: Caller
     ) -> Any:
         """Handle AlterUserScramCredentials. All changes for one user are validated before any is applied."""
-        asked: dict[str, list[Any]] = {}
+        changes: dict[str, list[Any]] = {}
         for row in (*body["deletions"], *body["upsertions"]):
-            asked.setdefault(row["name"], []).append(row)
+            changes.setdefault(row["name"], []).append(row)
 
         async def alter(user: str) -> None:
             submitted = [
                 self.cluster.submit(command).addCallback(result_or_raise)
-                for command in self._commands(user, asked[user])
+                for command in self._commands(user, changes[user])
             ]
             for done, outcome in await DeferredList(submitted, consumeErrors=True):
                 if not done:
                     outcome.raiseException()
 
-        return {"results": await each_row(list(asked), alter, self.ALTERED.refuse, self.turns)}
+        return {"results": await each_row(list(changes), alter, self.ALTERED.refuse, self.turns)}
 
     def _commands(self, user: str, rows: list[Any]) -> list[UserCommand]:
         """Build the controller commands for one user. :raises CallRefused: one of the changes is invalid."""
@@ -149,8 +149,8 @@ def _credential(user: str, mechanism: str, row: bodies.AlterUserScramCredentials
         problem = "A credential requires a salt and a salted password."
     if problem:
         raise CallRefused(errors.UNACCEPTABLE_CREDENTIAL, problem)
-    made = derive_keys(mechanism, bytes(row["salted_password"]))
-    return SetCredential(user, mechanism, iterations, salt.hex(), made.stored.hex(), made.server.hex())
+    keys = derive_keys(mechanism, bytes(row["salted_password"]))
+    return SetCredential(user, mechanism, iterations, salt.hex(), keys.stored.hex(), keys.server.hex())
 
 
 @dataclass(eq=False, repr=False)
@@ -163,7 +163,7 @@ class TokenApi:
     wall_ms: Callable[[], int]
     turns: Turns
 
-    def _check(self, caller: Caller) -> str:
+    def _require_tokens(self, caller: Caller) -> str:
         """The name of the secret for new tokens.
 
         :raises CallRefused: the caller may not have tokens, or there are none here.
@@ -180,10 +180,10 @@ class TokenApi:
         self, body: bodies.CreateDelegationTokenRequest, version: int, caller: Caller
     ) -> bodies.CreateDelegationTokenResponse:
         try:
-            token = self._new(body, caller)
+            token = self._new_token(body, caller)
             result_or_raise(await self.cluster.submit(MakeToken(token)))
         except NebulaError as refused:
-            kind, name = _parts(caller.principal)
+            kind, name = _split_principal(caller.principal)
             return {
                 "error_code": code_of(refused),
                 "principal_type": kind,
@@ -196,9 +196,9 @@ class TokenApi:
             }
         return self._token_fields(token)
 
-    def _new(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
+    def _new_token(self, body: bodies.CreateDelegationTokenRequest, caller: Caller) -> DelegationToken:
         """Build the requested token. :raises CallRefused: the caller may not have it."""
-        secret = self._check(caller)
+        secret = self._require_tokens(caller)
         owner = caller.principal
         if body.get("owner_principal_name"):
             owner = _principal(body.get("owner_principal_type"), body.get("owner_principal_name"))
@@ -210,12 +210,12 @@ class TokenApi:
         now, wanted = self.wall_ms(), body["max_lifetime_ms"]
         max_ms = now + (min(wanted, MAX_TOKEN_LIFETIME_MS) if wanted > 0 else MAX_TOKEN_LIFETIME_MS)
         return DelegationToken(
-            str(uuid4()), owner, caller.principal, renewers, now, max_ms, min(max_ms, now + RENEWED_MS), secret
+            str(uuid4()), owner, caller.principal, renewers, now, max_ms, min(max_ms, now + TOKEN_EXPIRY_MS), secret
         )
 
     def _token_fields(self, token: DelegationToken) -> bodies.CreateDelegationTokenResponse:
-        kind, name = _parts(token.owner)
-        requester_kind, requester = _parts(token.requester)
+        kind, name = _split_principal(token.owner)
+        requester_kind, requester = _split_principal(token.requester)
         return {
             "error_code": 0,
             "principal_type": kind,
@@ -234,7 +234,7 @@ class TokenApi:
     ) -> Any:
         period = body["renew_period_ms"]
         return await self._set_token_expiry(
-            bytes(body["hmac"]), min(period, RENEWED_MS) if period > 0 else RENEWED_MS, caller
+            bytes(body["hmac"]), min(period, TOKEN_EXPIRY_MS) if period > 0 else TOKEN_EXPIRY_MS, caller
         )
 
     async def expire_delegation_token(
@@ -247,7 +247,7 @@ class TokenApi:
         """Make a token expire after `period_ms`. The response includes its ID only for the audit log."""
         token, now = None, self.wall_ms()
         try:
-            self._check(caller)
+            self._require_tokens(caller)
             token = self.tokens.find(password)
             if token is None:
                 raise CallRefused(errors.DELEGATION_TOKEN_NOT_FOUND)
@@ -268,13 +268,13 @@ class TokenApi:
         HMACs of the latter, since an HMAC is enough to authenticate.
         """
         try:
-            self._check(caller)
+            self._require_tokens(caller)
         except CallRefused as refused:
             return {"error_code": refused.kafka_code, "tokens": []}
         owners = body["owners"]
         wanted = None if owners is None else {f"{row['principal_type']}:{row['principal_name']}" for row in owners}
         # Most callers lack this permission entirely, which saves a check per token.
-        sees_others = any(
+        may_describe_others = any(
             self.authorizer.somewhere(caller, action, kind)
             for action, kind in (
                 (Operation.DESCRIBE, Resource.DELEGATION_TOKEN),
@@ -287,17 +287,17 @@ class TokenApi:
             async for token in pace.through(self.cluster.state.access.tokens.rows.values(), 4)
             if (wanted is None or any(map(token.concerns, wanted)))
             and token.ends_ms > self.wall_ms()
-            and (token.concerns(caller.principal) or (sees_others and self._sees(caller, token)))
+            and (token.concerns(caller.principal) or (may_describe_others and self._may_describe(caller, token)))
         ]
         rows = ((self._row(token, token.concerns(caller.principal)), 20) for token in found)
         return {"error_code": 0, "tokens": await encode_list(pace, "DescribeDelegationToken", version, "tokens", rows)}
 
-    def _sees(self, caller: Caller, token: DelegationToken) -> bool:
+    def _may_describe(self, caller: Caller, token: DelegationToken) -> bool:
         return self.authorizer.may(
             caller, Operation.DESCRIBE, Resource.DELEGATION_TOKEN, token.id
         ) or self.authorizer.may(caller, Operation.DESCRIBE_TOKENS, Resource.USER, token.owner)
 
-    def _row(self, token: DelegationToken, whole: bool) -> bodies.DescribeDelegationTokenResponseTokens:
+    def _row(self, token: DelegationToken, with_hmac: bool) -> bodies.DescribeDelegationTokenResponseTokens:
         fields = self._token_fields(token)
         return {
             "principal_type": fields["principal_type"],
@@ -308,9 +308,9 @@ class TokenApi:
             "expiry_timestamp": token.ends_ms,
             "max_timestamp": token.most_ms,
             "token_id": token.id,
-            "hmac": fields["hmac"] if whole else b"",
+            "hmac": fields["hmac"] if with_hmac else b"",
             "renewers": [
-                {"principal_type": kind, "principal_name": name} for kind, name in map(_parts, token.renewers)
+                {"principal_type": kind, "principal_name": name} for kind, name in map(_split_principal, token.renewers)
             ],
         }
 
@@ -322,6 +322,6 @@ def _principal(kind: str | None, name: str | None) -> str:
     return f"{kind}:{name}"
 
 
-def _parts(principal: str) -> tuple[str, str]:
+def _split_principal(principal: str) -> tuple[str, str]:
     kind, _, name = principal.partition(":")
     return kind, name

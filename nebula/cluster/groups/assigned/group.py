@@ -177,8 +177,9 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
     # ── heartbeats ──────────────────────────────────────────────────────────────────────────────────────────────────
 
     def heartbeat(self, request: AnyHeartbeat, now: float, reply: GroupReply[MembershipResult[AnyUnit]]) -> None:
-        """Handle a heartbeat. `reply` gets the result once the changes that it reports are committed. :raises
-        GroupError: it is refused.
+        """Handle a heartbeat. `reply` gets the result once the changes that it reports are committed.
+
+        :raises GroupError: the heartbeat is refused.
         """
         if self._refusal:
             raise GroupError(self._refusal)
@@ -194,7 +195,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         self._journal.write(stored)
 
     def when_saved(self, then: OnSaved) -> None:
-        """Call `then` when all that the group did until now is committed."""
+        """Call `then` when all changes of the group so far are committed."""
         self._journal.write(then)
 
     def process_heartbeat(self, request: AnyHeartbeat, now: float) -> MembershipResult[AnyUnit]:
@@ -281,19 +282,16 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         """:raises GroupError: the member's metadata is larger than the coordinator can store."""
         if request.nbytes > self.settings.member_bytes_max:
             raise GroupError(errors.INVALID_REQUEST, f"A subscription of {request.nbytes} characters is too long.")
-        more = request.nbytes - (member.nbytes if member is not None and request.nbytes else 0)
-        if more > 0 and not self._coordinator.has_space(more, request.client_host):
+        growth = request.nbytes - (member.nbytes if member is not None and request.nbytes else 0)
+        if growth > 0 and not self._coordinator.has_space(growth, request.client_host):
             raise GroupError(
                 errors.GROUP_MAX_SIZE_REACHED, "The coordinator has reached its memory limit for group members."
             )
 
     def _add(self, request: AnyHeartbeat) -> AnyMember:
         member = self._new_member(request.member_id)
-        member.instance_id, member.client_id, member.client_host = (
-            request.instance_id,
-            request.client_id,
-            request.client_host,
-        )
+        member.instance_id = request.instance_id
+        member.client_id, member.client_host = request.client_id, request.client_host
         self.roster.add(member)
         self._account_memory(member.nbytes, member.client_host)
         self._mark_unsaved(member.member_id, self.kinds.member, self.kinds.current)
@@ -326,9 +324,8 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
 
     def _leave(self, request: AnyHeartbeat, now: float) -> MembershipResult[AnyUnit]:
         member = self._require_member(request)
-        if (
-            request.epoch == STATIC_LEAVE_EPOCH
-        ):  # it keeps its assignment until its session expires, but what it was revoking is freed
+        if request.epoch == STATIC_LEAVE_EPOCH:
+            # The member keeps its assignment until its session expires, but what it was revoking is freed.
             member.epoch, member.heard_at, member.revoke_until = STATIC_LEAVE_EPOCH, now, NEVER
             member.state = ReconciliationState.STABLE
             self.roster.free_revoked(member)
@@ -380,7 +377,7 @@ class AssignedGroup(OffsetsOwner, Generic[AnyHeartbeat, AnyMember, AnyUnit]):
         return self.subscribed()
 
     def _check_topics(self) -> None:
-        """A new assignment is needed if topics that members need were created, deleted or got partitions."""
+        """Request a new epoch if required topics were created, were deleted or have gained partitions."""
         version = self._coordinator.topics_version()
         if version != self._seen_version:
             self._seen_version = version
@@ -600,7 +597,7 @@ class AssignedGroupHost(Protocol):
         """Call `group.tick` at the time `at`. Additional calls do no harm."""
 
     def grown(self, group: AssignedGroup[Any, Any, Any], nbytes: int, client_host: str = "") -> None:
-        """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
+        """Record that the group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether the groups may use `nbytes` more memory, for a member at `client_host` or for offsets."""

@@ -108,7 +108,7 @@ class Journal:
 
     @property
     def unsaved(self) -> set[RecordName]:
-        """The records that the log does not have yet as they are, or does not have any more."""
+        """The records whose changes or deletions are not committed yet."""
         return {*self._changed, *(name for names in self._sent.values() for name in names)}
 
     def note(self, *names: RecordName) -> None:

@@ -186,7 +186,7 @@ class TurnTests(ConsoleCase):
                     self.console.act("group-reset", {"group": f"g{number}", "topic": "orders", "to": "latest"}, self.me)
                 )
             )
-        self.patch(lag, "ASKED", 1)
+        self.patch(lag, "PAIRS_PER_REQUEST", 1)
         with mock.patch.object(lag.LagWatch, "here", autospec=True, side_effect=lag.LagWatch.here) as here:
             self.node.step_on(lag.ROUND_S)
             self.assertEqual([row["partitions"] for row in self.get("groups")["rows"]], [3] * 4)

@@ -9,11 +9,11 @@ from typing import Any
 from scramp import ScramClient
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.apis.users import MAX_TOKEN_LIFETIME_MS, RENEWED_MS
+from nebula.broker.kafka.apis.users import MAX_TOKEN_LIFETIME_MS, TOKEN_EXPIRY_MS
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.trust.secret import Secret
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
-from nebula.cluster.access.tokens import MAX_EACH, DelegationToken, DelegationTokens, MakeToken
+from nebula.cluster.access.tokens import MAX_TOKENS_PER_OWNER, DelegationToken, DelegationTokens, MakeToken
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.state import ClusterState
 from nebula.wire import errors
@@ -176,13 +176,13 @@ class CallTests(Base):
         """Broken: a token ends though its renewer keeps it alive, or lives for ever, or others end it."""
         token = self.make(renewers=[{"principal_type": "User", "principal_name": "bob"}])
         self.assertEqual(token["max_timestamp_ms"] - token["issue_timestamp_ms"], MAX_TOKEN_LIFETIME_MS)
-        self.assertEqual(token["expiry_timestamp_ms"] - token["issue_timestamp_ms"], RENEWED_MS)
+        self.assertEqual(token["expiry_timestamp_ms"] - token["issue_timestamp_ms"], TOKEN_EXPIRY_MS)
         bob, eve, now = self.client("bob"), self.client("eve"), self.node.wall_ms()
         for client, api, field, period, code, lasts in (
             (bob, RENEW, "renew_period_ms", 5000, 0, 5000),
             (eve, RENEW, "renew_period_ms", 5000, errors.DELEGATION_TOKEN_OWNER_MISMATCH, None),
             (eve, EXPIRE, "expiry_time_period_ms", -1, errors.DELEGATION_TOKEN_OWNER_MISMATCH, None),
-            (bob, RENEW, "renew_period_ms", -1, 0, RENEWED_MS),
+            (bob, RENEW, "renew_period_ms", -1, 0, TOKEN_EXPIRY_MS),
             (bob, EXPIRE, "expiry_time_period_ms", 30 * MAX_TOKEN_LIFETIME_MS, 0, MAX_TOKEN_LIFETIME_MS),
             (bob, EXPIRE, "expiry_time_period_ms", 9000, 0, 9000),
         ):
@@ -218,7 +218,7 @@ class RegisterTests(SynchronousTestCase):
         """Broken: one user fills the memory of all nodes, or a restart forgets tokens or brings back those
         that were ended."""
         tokens = DelegationTokens()
-        for number in range(MAX_EACH + 1):
+        for number in range(MAX_TOKENS_PER_OWNER + 1):
             token = DelegationToken(f"{number:04}", "User:a", "User:a", ("User:b",), 5, 90, 10, "s")
             outcome = tokens.apply(MakeToken(token))
         self.assertEqual(outcome["kind"], "TooManyTokens")

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from nebula.broker.coordinators.transaction_coordinators import LATE_S
+from nebula.broker.coordinators.transaction_coordinators import TIMEOUT_CHECK_S
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
 from nebula.errors.client import ClientError
@@ -231,7 +231,7 @@ class Auditor(User):
 
     async def _wait_for_timeouts(self) -> None:
         """An abandoned transaction hides all later records from readers, until its coordinator aborts it."""
-        until = self.cluster.clock.now + TIMEOUT_MS / 1000 + 2 * LATE_S
+        until = self.cluster.clock.now + TIMEOUT_MS / 1000 + 2 * TIMEOUT_CHECK_S
         while still_open := await self.client.open_transactions(TOPIC):
             if self.cluster.clock.now > until:
                 return self.cluster.fail(f"hanging: {still_open}")
