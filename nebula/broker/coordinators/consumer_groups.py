@@ -10,7 +10,6 @@ from __future__ import annotations
 import heapq
 from collections import Counter, deque
 from collections.abc import Callable, Container, Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple, TypeVar
@@ -21,16 +20,15 @@ from twisted.python.failure import Failure
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.group_retries import GroupRetries
+from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.shard import CoordinatedTopic, KeyedRow, Shard, Shards
 from nebula.broker.coordinators.share_group_states import ShareGroupStates
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
-from nebula.broker.process.jobs import Job, JobRunner
 from nebula.broker.process.turns import SlicedQueue
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.cluster.group_configs import in_effect
 from nebula.cluster.groups import (
     Cause,
     Committed,
@@ -43,8 +41,7 @@ from nebula.cluster.groups import (
     restore_group,
 )
 from nebula.cluster.groups import records as formats
-from nebula.cluster.groups.assigned import AssignedGroup, ConsumedTopic
-from nebula.cluster.groups.assigned.group import AnySettings, AssignmentTask
+from nebula.cluster.groups.assigned import AssignedGroup
 from nebula.cluster.groups.assigned.member import AnyUnit, MemberHeartbeat, MembershipResult
 from nebula.cluster.groups.classic.group import DEAD, EMPTY, encode_group
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerGroupSettings
@@ -57,7 +54,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.levels import STORED_DOWNGRADES, Level
+from nebula.levels import STORED_DOWNGRADES
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -742,64 +739,3 @@ def _ignore_refusal(failure: Failure, refused: list[Failure] | None = None) -> N
     failure.trap(GroupError)
     if refused is not None:
         refused.append(failure)
-
-
-MIN_THREAD_TASK_SIZE = 5_000
-"""The task size from which an assignment is computed on a thread. Smaller ones take a few milliseconds."""
-
-
-class GroupTopics:
-    """Provides topics and per-group configs to a coordinator with server-side assignment (KIP-848).
-    Without a view there are no topics."""
-
-    log = Logger()
-
-    def __init__(self, cluster: ClusterView | None = None, jobs: JobRunner | None = None) -> None:
-        self._cluster = cluster
-        self._jobs = jobs
-
-    def topic(self, name: str) -> ConsumedTopic | None:
-        """The topic of this name, if it exists."""
-        topic = self._cluster.topic(name) if self._cluster is not None else None
-        return ConsumedTopic(bytes.fromhex(topic.topic_id), len(topic.partitions), topic.retries) if topic else None
-
-    def finalized(self, level: Level) -> bool:
-        return self._cluster is None or self._cluster.finalized(level)
-
-    def version(self) -> int:
-        """A number that changes whenever a topic is created, is deleted or gains partitions."""
-        return self._cluster.state.topics.version if self._cluster is not None else 0
-
-    def configured(self, group: str, settings: AnySettings) -> AnySettings:
-        """The settings, overridden by this group's configs and the defaults for all groups."""
-        state = self._cluster.state if self._cluster is not None else None
-        configs = in_effect(state.group_configs.get(group, {}), state.cluster_configs) if state is not None else None
-        if not configs:
-            return settings
-        changes: dict[str, Any] = {
-            field: int(configs[name]) / unit if unit > 1 else int(configs[name])
-            for name, (field, unit) in settings.CONFIGS.items()
-            if configs.get(name)
-        }
-        found = replace(settings, **changes) if changes else settings
-        # Configs are checked when they are set, but a default or a bound may have changed since.
-        return found if found.heartbeat_s < found.session_s else replace(found, heartbeat_s=found.session_s / 3)
-
-    def assign(self, task: AssignmentTask[AnyUnit], then: Callable[[dict[str, frozenset[AnyUnit]]], None]) -> None:
-        """Compute an assignment, on a thread if that takes long."""
-        if self._jobs is None or task.size < MIN_THREAD_TASK_SIZE:
-            then(task.run())
-            return
-
-        def job() -> Job[dict[str, frozenset[AnyUnit]]]:
-            yield
-            return task.run()
-
-        def done(targets: dict[str, frozenset[AnyUnit]] | None, error: BaseException | None) -> None:
-            if targets is None:
-                self.log.error(
-                    "computing a group's assignment failed, so the previous one is kept: {error}", error=error
-                )
-            then(targets or {})
-
-        self._jobs.run(job(), done)

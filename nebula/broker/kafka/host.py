@@ -17,8 +17,9 @@ from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.lost_quorum import is_quorum_lost
 from nebula.broker.control.producer_ids import ProducerIds, allocate_block
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards, GroupTopics
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits, streams_limits
+from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.share_partition_manager import LedSharePartitions
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
