@@ -47,6 +47,8 @@ class ShareMember(AssignedMember[TopicIdPartition]):
     """The coordinator's state for one member of a share group."""
 
     topics: frozenset[str] = frozenset()
+    may_read_retries: bool = True
+    """Whether the member may get partitions of its group's retry topic. Each heartbeat sets it, so it is not stored."""
 
     @property
     def subscription_fields(self) -> tuple[object, ...]:
@@ -65,6 +67,7 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
     topics: frozenset[str] | None = None
     from_start: bool = False
     """The group reads topics that are new to it from their start."""
+    may_read_retries: bool = True
     owned: frozenset[TopicIdPartition] | None = NOTHING
     """Always empty, because no member waits for another's partitions."""
 
@@ -78,6 +81,7 @@ class ShareHeartbeat(MemberHeartbeat[ShareMember, TopicIdPartition]):
 
     def _apply_subscription(self, member: ShareMember) -> None:
         member.topics = self.topics if self.topics is not None else member.topics
+        member.may_read_retries = self.may_read_retries
 
 
 def check_share_heartbeat(request: ShareHeartbeat) -> None:
@@ -300,9 +304,9 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
         return ShareMember(member_id)
 
     def _update(self, member: ShareMember, request: ShareHeartbeat) -> bool:
-        topics = member.topics
+        before = member.topics, member.may_read_retries
         changed = super()._update(member, request)
-        if topics != member.topics:
+        if before != (member.topics, member.may_read_retries):
             self._changed, self._seen_version = True, -1
         return changed
 
@@ -312,7 +316,8 @@ class ShareGroup(AssignedGroup[ShareHeartbeat, ShareMember, TopicIdPartition]):
             for topic_id, topic in self.initialized.items()
             if (current := self._host.topic(topic.name)) is not None and current.topic_id == topic_id
         }
-        members = {member.member_id: member.topics for member in self.roster}
+        own = {retry_topic(self.name)}
+        members = {each.member_id: each.topics if each.may_read_retries else each.topics - own for each in self.roster}
         self._divide_retries(topics, members)
         return ShareAssignment(self.epoch, topics, members)
 

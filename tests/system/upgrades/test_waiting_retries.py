@@ -1,10 +1,16 @@
 """The retries that a node and a worker of 0.6.0 have stored belong to their group after the upgrade."""
 
+import subprocess
+import sys
+from pathlib import Path
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
+from nebula.client import Acl
 from nebula.levels import EIGHTH
 from nebula.records.retries import GROUP_CONFIG
+from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
 from tests.system.upgrades.releases import RELEASES, MixedCluster, run
@@ -26,6 +32,19 @@ with NebulaClient(sys.argv[1]) as client:
     lag = sum(row.lag for row in client.group_lag("mailers", seconds=True))
     print(lag, client.schedules("retry.mailers")[0].pending, "retry.mailers" in client.topics())
 """
+PASSWORD = "a long password for a test"
+FAIL_ONCE = """
+import sys
+from nebula.client import NebulaClient, Retry
+
+def send(job):
+    if job.deliveries == 1:
+        raise Retry(0.1)
+    client.publish("done", None, job.value)
+
+with NebulaClient(sys.argv[1], user="mailer", password=sys.argv[2]) as client:
+    client.run(send, "mails", group="mails", protocol="share", retry_for=3600)
+"""
 
 
 class WaitingRetryTests(SynchronousTestCase):
@@ -45,3 +64,67 @@ class WaitingRetryTests(SynchronousTestCase):
         self.assertIn("would discard 9 jobs", nebula("group", "delete", "mailers", "-b", address).err)
         self.assertIn("discards 8 jobs", nebula("group", "reset", "mailers", "--to", "8", "--yes", "-b", address).err)
         self.assertEqual([row.lag for row in client.group_lag("mailers")], [1, 0])
+
+
+class LostPermissionTests(SynchronousTestCase):
+    """A worker of 0.6.0 without an ACL for its retry topic has the permissions that follow from its group."""
+
+    def setUp(self) -> None:
+        password = Path(self.mktemp()).absolute()
+        password.write_text(PASSWORD)
+        password.chmod(0o600)
+        self.broker = self.enterContext(Broker(auth="on", admin_password_file=str(password)))
+        self.admin = self.broker.client(user="admin", password=PASSWORD)
+        self.admin.set_password("mailer", PASSWORD)
+        self.admin.add_acls([Acl("User:mailer", "read", kind, "mails") for kind in ("topic", "group")])
+        for name in ("mails", "hidden", "done"):
+            self.admin.create_topic(name, 1)
+        self.admin.add_acls([Acl("User:mailer", "write", "topic", "done")])
+        self.run_as_admin("mails")  # this creates the retry topic
+        command = [sys.executable, "-c", FAIL_ONCE, self.broker.bootstrap, PASSWORD]
+        self.worker = self.enterContext(subprocess.Popen(command, env=RELEASE.environ(), stderr=subprocess.PIPE))
+        self.addCleanup(self.worker.kill)
+        self.finish("first")
+        self.assertEqual(self.retries(), [b"first"])
+
+    def run_as_admin(self, *topics: str) -> None:
+        self.admin.run_jobs(len, list(topics), group="mails", timeout=1)
+
+    def finish(self, job: str) -> None:
+        def is_done() -> bool:
+            if self.worker.poll() is not None:
+                self.fail(self.worker.communicate()[1].decode())
+            return job in [each.text() for each in self.admin.consume("done", until_end=True)]
+
+        self.admin.publish("mails", None, job)
+        eventually(f"the job {job} has finished", is_done)
+
+    def retries(self) -> list[bytes | None]:
+        return [each.value for each in self.admin.consume("retry.mails", until_end=True)]
+
+    def wait_for_assignment(self, *topics: str) -> None:
+        eventually(
+            f"the worker reads {topics}",
+            lambda: (
+                self.worker.poll() is not None
+                or [{tp.topic for tp in each.assignment} for each in self.admin.describe_group("mails").members]
+                == [{*topics}]
+            ),
+        )
+
+    def test_the_group_gains_a_hidden_topic(self) -> None:
+        """If this failed, the worker would stop, keep retries from those who may read them, or ignore a later ACL."""
+        self.run_as_admin("mails", "hidden")
+        self.wait_for_assignment("mails")
+        self.finish("second")
+        self.assertEqual(self.retries(), [b"first"])
+        self.admin.add_acls([Acl("User:mailer", each, "topic", "retry.mails") for each in ("read", "write")])
+        self.wait_for_assignment("mails", "retry.mails")
+        self.finish("third")
+        self.assertEqual(self.retries(), [b"first", b"third"])
+
+    def test_the_retry_topic_is_deleted(self) -> None:
+        """If this failed, the worker would stop, because its permissions end with the topic."""
+        self.admin.delete_topic("retry.mails")
+        self.wait_for_assignment("mails")
+        self.finish("second")

@@ -207,12 +207,12 @@ class AssignedGroupApi:
         if not self.cluster.finalized(SHARE_GROUPS):
             text = "Not all nodes of this cluster support share groups yet. Finish the upgrade first."
             raise GroupError(unsupported_code(self.cluster.caught_up), text)
-        names = body["subscribed_topic_names"]
-        if names and len(names) > 1 and (own := retry_topic(body["group_id"])) in names:
-            # A worker adds this topic by itself. It must not fail if the topic is deleted, or gets others' jobs.
-            is_foreign = (topic := self.cluster.topic(own)) is not None and topic.retries is None
-            if not is_foreign and not self.authorizer.may(caller, Operation.READ, Resource.TOPIC, own):
-                names = [name for name in names if name != own]
+        # A worker adds its retry topic by itself. It must not fail if that is deleted, or gets others' jobs.
+        names, own = body["subscribed_topic_names"], retry_topic(body["group_id"])
+        topic, may_read = self.cluster.topic(own), self.authorizer.may(caller, Operation.READ, Resource.TOPIC, own)
+        is_owned = topic is not None and topic.retries is not None
+        if names and len(names) > 1 and not may_read and (is_owned or topic is None):
+            names = [name for name in names if name != own]
         self.authorizer.require(caller, Operation.DESCRIBE, Resource.TOPIC, *names or ())
         topics = frozenset(names) if names is not None else None
         return ShareHeartbeat(
@@ -220,6 +220,7 @@ class AssignedGroupApi:
             body["member_epoch"],
             rack=body["rack_id"],
             topics=topics,
+            may_read_retries=may_read or not is_owned,
             client_id=caller.client_id or "",
             client_host=caller.host,
         )

@@ -186,6 +186,8 @@ class ShareFetchAttempts:
         try:
             led = self._api.led_partition(self._caller, self._session.key.group, tp)
         except CallRefused as refused:
+            if wanted.is_worker and code_of(refused) == errors.TOPIC_AUTHORIZATION_FAILED and self._has_retries(tp):
+                return None, NOTHING  # the error would stop a worker of 0.6.0. Its next heartbeat revokes the partition
             return self._refused(tp, AcknowledgementOutcome(code_of(refused), message_of(refused))), NOTHING
         if led.ended:
             return self._refused(tp, AcknowledgementOutcome(led.ended)), NOTHING
@@ -199,6 +201,11 @@ class ShareFetchAttempts:
         (self._queue.taken if given.rows else self._queue.visited)(led)
         led.store_changes()  # skipped markers and aborted records no longer count as lag
         return records_row(led, given, wanted.is_worker) if given.rows else None, given
+
+    def _has_retries(self, tp: TopicIdIndex) -> bool:
+        """Whether the partition is in the retry topic of the member's group."""
+        topic = self._api.cluster.topic(None, tp.topic_id)
+        return topic is not None and topic.retries is not None and topic.retries.group == self._session.key.group
 
     def _refused(self, tp: TopicIdIndex, outcome: AcknowledgementOutcome) -> bodies.ShareFetchResponsePartitions:
         row = empty_row(tp)

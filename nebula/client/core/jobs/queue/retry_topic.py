@@ -104,6 +104,8 @@ class RetryTopic:
                     is_unmanaged = status == RetryTopicStatus.UNMANAGED and may_ask_for_topic
                     if status == RetryTopicStatus.READY or (is_unmanaged and await self._is_readable()):
                         await self.set_up()
+                elif all(tp.topic != self.name for tp in self._consumer.positions):
+                    await self._warn_if_denied()
             except (CancelledByCaller, ClientClosed):
                 raise
             except NotAuthorised:
@@ -115,9 +117,17 @@ class RetryTopic:
             await self._loop.sleep(DISCOVERY_S)
         self.is_checked = True
 
+    async def _warn_if_denied(self) -> None:
+        """Warn if the group has gained a topic that this worker may not read, because its retries then wait."""
+        deadline = self._loop.now + self._cluster.settings.request_timeout
+        if await self._status(FIND_TOPIC, deadline) == RetryTopicStatus.DENIED:
+            self.warn_unusable(self._denial())
+
+    def _denial(self) -> ClientError:
+        return self._cluster.refusal(errors.TOPIC_AUTHORIZATION_FAILED, self.name, "READ", "TOPIC", self.name)
+
     def tolerate(self, topic: str, error: ClientError) -> bool:
-        """Whether the worker can continue after a refused fetch. It does without the retry topic if that was deleted,
-        or has got the retries of a topic that this worker may not read."""
+        """Whether the worker can continue after a refused fetch. It does without the retry topic if that is denied."""
         if topic != self.name or topic in self._topics or not isinstance(error, NotAuthorised):
             return False
         if topic in self._consumer.membership.topics:
@@ -148,7 +158,7 @@ class RetryTopic:
             case RetryTopicStatus.FOREIGN | RetryTopicStatus.MIXED:
                 raise TopicExists(FOREIGN_TOPIC.format(config=f"{GROUP_CONFIG}={quote(self._group)}"))
             case RetryTopicStatus.DENIED:
-                raise cluster.refusal(errors.TOPIC_AUTHORIZATION_FAILED, self.name, "READ", "TOPIC", self.name)
+                raise self._denial()
             case RetryTopicStatus.UNMANAGED if await cluster_level(cluster, deadline) < SCHEDULES:
                 raise UnsupportedByBroker(UNSUPPORTED)
             case RetryTopicStatus.UNMANAGED if await cluster.missing_topics([self.name], deadline):
@@ -194,7 +204,7 @@ class RetryTopic:
         for row in response.body["topics"]:
             may_read = row.get("topic_authorized_operations", 0) >> OPERATIONS["read"] & 1
             if row["error_code"] == errors.TOPIC_AUTHORIZATION_FAILED or not (row["error_code"] or may_read):
-                raise cluster.refusal(errors.TOPIC_AUTHORIZATION_FAILED, self.name, "READ", "TOPIC", self.name)
+                raise self._denial()
         return any(not row["error_code"] for row in response.body["topics"])
 
     async def _has_begun(self, deadline: float) -> bool:
