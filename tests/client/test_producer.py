@@ -65,6 +65,19 @@ class PublishTests(SynchronousTestCase):
         reading = world.core.consumer(["stars"], world.loop.now + 9, Consume(partitions=[4]))
         self.assertEqual(list(world.call(reading).positions), [TopicPartition("stars", 4)])
 
+    def test_a_partition_that_is_gone(self) -> None:
+        """If this failed, a record would wait for its timeout after its topic was created again with fewer partitions,
+        or would fail because one node has not seen a new partition yet."""
+        for new_id, outcome in ((b"2" * 16, "NoSuchTopic"), (b"1" * 16, "DeliveryTimeout")):
+            world = World()
+            world.topic("stars", 2)
+            world.topic_ids["stars"] = b"1" * 16
+            self.assertEqual(world.result(world.core.producer.publish("stars", "d", b""))["partition"], 1)
+            del world.logs["stars", 1]
+            world.topic_ids["stars"] = new_id
+            self.assertEqual(world.failure(world.core.producer.publish("stars", "d", b"")), outcome)
+            self.assertEqual(world.result(world.core.producer.publish("stars", "d", b""))["partition"], 0)
+
     def test_publish_many(self) -> None:
         """If this failed, results of a bulk publish would not stand in the order of the records."""
         world = World()

@@ -124,6 +124,7 @@ class World:
         self.loop.on_error = self.bugs.append
         self.chance = random.Random(seed)
         self.nodes = {number: Address("node", 9000 + number) for number in range(1, size + 1)}
+        self.topic_ids: dict[str, bytes] = {}
         self.logs: dict[tuple[str, int], Log] = {}
         self.links: list[FakeLink] = []
         self.down: set[Address] = set()
@@ -288,7 +289,7 @@ class World:
             if topic == name
         ]
         code = errors.NONE if rows else errors.UNKNOWN_TOPIC_OR_PARTITION
-        return {"error_code": code, "name": name, "partitions": rows}
+        return {"error_code": code, "name": name, "topic_id": self.topic_ids.get(name, bytes(16)), "partitions": rows}
 
     def _led(self, number: int, topic: str, index: int) -> tuple[int, Log | None]:
         log = self.logs.get((topic, index))

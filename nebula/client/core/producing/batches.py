@@ -227,6 +227,7 @@ class PartitionQueue:
         "sent",
         "sequence",
         "serial",
+        "topic_id",
         "tp",
         "used",
         "waiting",
@@ -234,6 +235,8 @@ class PartitionQueue:
 
     def __init__(self, tp: TopicPartition) -> None:
         self.tp = tp
+        self.topic_id = b""
+        """The ID that the topic had when the latest batch was routed here; empty if the brokers have none."""
         self.waiting: list[OutgoingBatch] = []
         """Batches that were never sent. The last one may still get records."""
         self.sent: list[OutgoingBatch] = []

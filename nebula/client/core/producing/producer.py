@@ -294,6 +294,7 @@ class Producer:
         """Take over a numbered batch that was sent under the lease."""
         self.held += batch.size
         self._busy[queue] = None
+        queue.topic_id = self._cluster.metadata.topic_id(queue.tp.topic)
         queue.expires_at = min(queue.expires_at, batch.deadline)
         self._sender.adopt(queue, batch, connection, version)
 
@@ -359,6 +360,7 @@ class Producer:
             if deadline < queue.expires_at:
                 queue.expires_at = deadline
             queue.serial += 1
+            queue.topic_id = self._cluster.metadata.topic_id(queue.tp.topic)
             waiting.append(OutgoingBatch(queue.serial, now, deadline))
             self._busy[queue] = None
         batch = waiting[-1]

@@ -22,6 +22,7 @@ from nebula.errors.client import (
     DeliveryUnknown,
     InvalidRecord,
     NodeSilent,
+    NoSuchTopic,
     from_kafka,
 )
 from nebula.errors.words import format_count
@@ -231,7 +232,8 @@ class Sender:
                     await self._cluster.refresh([topic], await self._has_lost_schedule_topic(topic))
                 except ClientError as failed:
                     self.last_error = failed
-                if self._reachable_leader(queue) is not None:
+                self._fail_if_gone(queue)
+                if queue.idle or self._reachable_leader(queue) is not None:
                     break
                 if self._cluster.metadata.leader(queue.tp) < 0:
                     self.last_error = from_kafka(errors.LEADER_NOT_AVAILABLE, f"{queue.tp} has no leader")
@@ -241,6 +243,20 @@ class Sender:
         finally:
             self._looking.discard(topic)
             self._owner.pump_soon()
+
+    def _fail_if_gone(self, queue: PartitionQueue) -> None:
+        """Fail the queued batches if their topic was created again without their partition.
+        In another partition, their records could follow later ones with the same key."""
+        metadata, topic = self._cluster.metadata, queue.tp.topic
+        count = metadata.partitions(topic)
+        if not 0 < count <= queue.tp.partition or metadata.topic_id(topic) == queue.topic_id:
+            return
+        text = f"{queue.tp}: the topic was created again, with {format_count(count, 'partition')}. Publish again"
+        queued, queue.again, queue.waiting = [*queue.again, *queue.waiting], [], []
+        queue.break_chain()
+        for batch in queued:
+            batch.closed = True
+            self._owner.settle(batch, NoSuchTopic(text))
 
     async def _has_lost_schedule_topic(self, name: str) -> bool:
         """Whether `name` is a schedule topic that was deleted with its target, which exists again."""
