@@ -18,12 +18,26 @@ from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.values import MAX_TIMEOUT_S
 from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic
+from nebula.errors.words import printable
 
 if TYPE_CHECKING:
     from nebula.client.tracing import ClientTracer
 
 T = TypeVar("T")
 log = logging.getLogger("nebula.client")
+
+
+def _escape_traceback(record: logging.LogRecord) -> bool:
+    """Escape the control characters of a logged traceback, because a job's error may quote its record.
+    Formatters use `exc_text` if it is set, and error trackers still get the exception."""
+    if record.exc_info and not record.exc_text:
+        text = logging.Formatter().formatException(record.exc_info)
+        if (escaped := "\n".join(map(printable, text.expandtabs().split("\n")))) != text.expandtabs():
+            record.exc_text = escaped
+    return True
+
+
+log.addFilter(_escape_traceback)
 CoreCall = Callable[[float], Coroutine[Any, Any, T]]
 """Starts a coroutine of the core with a deadline."""
 

@@ -13,6 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.auth.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
+from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.workers import pool
 from nebula.errors import AuthenticationFailed, InvalidGroup, NotAuthorised
 from nebula.records.letters import BROKER_PREFIX
@@ -65,6 +66,15 @@ class ThreadTests(WorkerCase):
             self.broker.wait_until_consumed("g")
         self.assertEqual((seen, [each.exc_info[0] for each in logs.records]), ([None] * 3, [OSError]))
         self.assertEqual([each.key for each in self.client.consume("in-dead", until_end=True)], [b"k"])
+
+    def test_a_traceback_has_no_control_characters(self):
+        """If this failed, a record that an error quotes could steer the terminal which shows the worker's log."""
+        error = OSError("no file \x1b[2J\u202e")
+        with self.assertLogs("nebula.client", "ERROR") as logs:
+            self.start(self.client, Mock(side_effect=error), tries=1)
+            eventually("the failure is logged", lambda: logs.output)
+        self.assertEqual(logs.output[0].splitlines()[-1], r"OSError: no file \x1b[2J\u202e")
+        self.assertIs(logs.records[0].exc_info[1], error)
 
     def test_each_thread_of_run_jobs_keeps_a_context_of_its_own(self):
         """If this failed, handlers would share their caller's connection, or open one for each job."""
@@ -292,6 +302,19 @@ class PermissionTests(WorkerCase):
         self.admin.create_topic("retry.g", 1)
         self.admin.add_acls([Acl("User:bob", "read", "topic", "retry.g")])
         self.assertEqual(self.retries_after_a_job(), 0)
+
+    def test_the_warning_about_a_lost_retry_topic(self):
+        """If this failed, nothing would tell why a worker's stored retries no longer run."""
+        self.patch(retry_topic, "DISCOVERY_S", 0.1)
+        self.admin.create_topic("hidden", 1)
+        self.start(self.broker.client(user="bob", password="password of bob"), len, retry_for=3600)
+        eventually("the retry topic exists", lambda: "retry.g" in self.admin.topics())
+        eventually(
+            "the worker reads it", lambda: ("retry.g", 0) in self.admin.describe_group("g").members[0].assignment
+        )
+        with self.assertLogs("nebula.client") as logs:
+            self.admin.alter_topic_configs("retry.g", {"nebula.retries.topics": "in,hidden"})
+            eventually("the worker warns", lambda: "create,read,write topic retry.g" in str(logs.output))
 
     def test_losing_the_retry_topic(self):
         """If this failed, a worker would stop when its retry topic is deleted, or gets the jobs of a hidden topic."""

@@ -38,7 +38,7 @@ export const isComplete = ({ key, value, headers }) =>
   [key, value, ...headers.map((header) => header.value)].every((part) => !part || storedBytes(part));
 
 /** A hex dump: offsets, bytes and printable characters. @param {Uint8Array} data */
-export function dump(data) {
+function dump(data) {
   const rows = [];
   for (let at = 0; at < Math.min(data.length, DUMPED); at += 16) {
     const part = [...data.subarray(at, at + 16)];
@@ -56,7 +56,7 @@ const leaf = (source) => html`<span class=${source[0] === '"' ? "s" : /^[-\d]/.t
  * A JSON value that opens. `path` is its name in a search, or null if a search cannot name it.
  * @param {{json: import("./exact_json.js").Json, name?: string, path?: string | null, only?: (filter: string) => void, deep?: number}} props
  */
-export function Tree({ json, name, path = "", only, deep = 0 }) {
+function Tree({ json, name, path = "", only, deep = 0 }) {
   const label = name == null ? "" : html`<span class="k">${name}: </span>`;
   const { source, members } = json;
   if (!members) {

@@ -61,3 +61,6 @@ export function local(ts) {
 
 /** A word as a shell takes it. @param {string} word */
 export const quoted = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+
+/** Text in which a question mark replaces each character that changes the direction of writing. @param {string | null} [text] */
+export const printable = (text) => text?.replace(/\p{Bidi_C}/gu, "?");

@@ -3,7 +3,7 @@
 
 import { html, useEffect, useState } from "./vendor/preact.js";
 import { Opened } from "./content.js";
-import { clock, count, plural, short, span } from "./format.js";
+import { clock, count, plural, printable, short, span } from "./format.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { get, live } from "./store.js";
 import { Ask, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
@@ -48,7 +48,7 @@ export function QueueNotices() {
 
 /** `list` gives the address of some jobs. @param {{rows: any[], list: (query: object) => string}} props */
 export const RetryErrors = ({ rows, list }) => html`<div style="margin-top:16px"><${Table} caption="Errors of waiting retries" rows=${rows} id=${(row) => row.filter} columns=${[
-  { key: "error", name: "Newest error of its kind", show: (row) => html`<a style="overflow-wrap:anywhere" href=${list({ state: row.state, error: row.filter })}>${row.filter ? row.error : "Other errors"}</a>` },
+  { key: "error", name: "Newest error of its kind", show: (row) => html`<a style="overflow-wrap:anywhere" href=${list({ state: row.state, error: row.filter })}>${row.filter ? printable(row.error) : "Other errors"}</a>` },
   { key: "jobs", name: "Waiting retries", num: count }]} /></div>`;
 
 /** Pause a queue, or resume one that was paused when this opened. @param {{group: string, paused: boolean, close: () => void}} props */
@@ -77,7 +77,7 @@ function Job({ group, path, id, buttons }) {
     : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
         ${pair("Next attempt", job.next_attempt_ms && `${clock(job.next_attempt_ms / 1000)}, ${due(job.next_attempt_ms, value.at)}`)}
         ${pair("Published", job.record && clock(job.record.ts))}${pair("Key", job.record?.key?.text)}${job.record?.headers.map((one) => pair("Header", `${one.name}=${one.value?.text ?? "null"}`))}</dl>
-      ${job.error && html`<p class="note bad">${job.error}</p>`}${job.traceback && html`<pre class="schema" tabindex="0">${job.traceback}</pre>`}
+      ${job.error && html`<p class="note bad">${printable(job.error)}</p>`}${job.traceback && html`<pre class="schema" tabindex="0">${printable(job.traceback)}</pre>`}
       <div>${job.record ? html`<${Opened} content=${job.record.value} topic=${job.record.topic} />` : html`<p class="soft">You may not read its record and its error here.</p>`}</div>
       ${buttons(verbs(), { jobs: [id] })}</div>`}</${Window}>`;
 }
@@ -94,7 +94,7 @@ export function Jobs({ group, writes }) {
   const errors = (value?.errors || []).filter((row) => !state || row.state === state);
   const { jobs, error: filter } = action?.selection || {};
   return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
-      { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${row.error} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${row.filter.replace(/^=/, "")}</a>` : "Other errors") },
+      { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
       { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
       ...(writes ? [{ key: "actions", name: "Actions", wide: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
     <${Sheet} title="Unfinished jobs"><form class="row" onSubmit=${(e) => (e.preventDefault(), show({ error: typed ?? wanted }))}>
@@ -107,7 +107,7 @@ export function Jobs({ group, writes }) {
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
           { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : row.preview}</span>` },
-          { key: "error", name: "Last error", show: (row) => html`<span class="text">${row.error}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
+          { key: "error", name: "Last error", show: (row) => html`<span class="text">${printable(row.error)}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
     ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} buttons=${buttons} />`}

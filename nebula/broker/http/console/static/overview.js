@@ -2,7 +2,7 @@
 /** Overview: is it well, and what do I do? */
 
 import { html, useEffect, useState } from "./vendor/preact.js";
-import { clock, count, plural, short, span } from "./format.js";
+import { clock, plural, short, span } from "./format.js";
 import { Map_ } from "./map.js";
 import { COLUMNS } from "./nodes.js";
 import { api, ask, to, useRoute } from "./route.js";
@@ -13,7 +13,7 @@ import { Command, Sheet, Sign, Spark, Table, HealthProblems, Who, Window, Wrong,
 const QueueNotices = lazy(() => import("./jobs.js").then((module) => module.QueueNotices));
 
 /** @param {{cluster: any}} props */
-export function Verdict({ cluster: { verdict } }) {
+function Verdict({ cluster: { verdict } }) {
   return html`<div class="verdict"><${Sign} is=${verdict.status} /><div role="status"><h1>${verdict.text}</h1></div>
     ${(verdict.todo || (verdict.command && verdict.status !== "ok")) && html`<ul>${verdict.todo && html`<li><b>What to do:</b> ${worded(verdict.todo)}</li>`}
       ${verdict.command && verdict.status !== "ok" && html`<li class="row"><${Command} text=${verdict.command} /></li>`}</ul>`}</div>`;

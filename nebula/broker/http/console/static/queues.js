@@ -2,23 +2,11 @@
 /** A share group as a queue: its jobs by state, and dead letters that can be sent back. */
 
 import { html } from "./vendor/preact.js";
-import { clock, count, plural, quoted, short, span } from "./format.js";
+import { clock, count, plural, printable, quoted, short, span } from "./format.js";
 import { to } from "./route.js";
 import { Ask, Command, Sheet, Table, lazy } from "./ui.js";
 
 const RetryErrors = lazy(() => import("./jobs.js").then((module) => module.RetryErrors));
-
-/** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
-export const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
-
-/** @param {import("./search.js").Found} record */
-export const isDeadLetter = (record) => record.headers.some(({ name }) => name === "dead.topic" || name === "__dlq.errors.topic");
-
-/** Why a dead letter failed, if its headers say so. @param {import("./search.js").Found} record */
-export const errorOf = (record) => record.headers.findLast(({ name }) => name === "dead.error" || name === "__dlq.errors.message")?.value?.text;
-
-/** The header with the traceback of a dead letter's latest error. @param {import("./search.js").Found} record */
-export const tracebackOf = (record) => record.headers.findLast(({ name }) => name === "dead.traceback");
 
 /** @param {{topic: string, group?: string, close: () => void}} props */
 export const Resend = ({ topic, group, close }) => html`<${Ask} title=${`Send back the dead letters in ${topic}`} name="topic-resend" press="Send back" body=${{ topic, group }} close=${close} stays>
@@ -27,7 +15,7 @@ export const Resend = ({ topic, group, close }) => html`<${Ask} title=${`Send ba
 /** The letters that have an error like this one. The search needs a part without numbers and without "=". @param {any} row */
 function ErrorLink({ row: { topic, pattern, error } }) {
   const header = pattern.split(/[#=]/).reduce((longest, part) => (part.length > longest.length ? part : longest));
-  return html`<a style="overflow-wrap:anywhere" href=${to(["topics", topic], header ? { header } : {})}>${pattern ? error : "Other errors"}</a>`;
+  return html`<a style="overflow-wrap:anywhere" href=${to(["topics", topic], header ? { header } : {})}>${pattern ? printable(error) : "Other errors"}</a>`;
 }
 
 /** @type {import("./ui.js").Column[]} */

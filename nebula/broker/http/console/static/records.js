@@ -3,8 +3,7 @@
 
 import { html, useEffect, useState } from "./vendor/preact.js";
 import { Opened, SchemaLink, isComplete } from "./content.js";
-import { bytes, clock, count, local, short } from "./format.js";
-import { errorOf, isDeadLetter, tracebackOf } from "./queues.js";
+import { bytes, clock, count, local, printable, short } from "./format.js";
 import { api, ask, useRoute } from "./route.js";
 import { filterOf, useSearch } from "./search.js";
 import { Wrong } from "./ui.js";
@@ -53,9 +52,18 @@ const nameOf = (record) => `${record.partition}/${record.offset}`;
 
 /** @typedef {{again?: (record: Found) => void, resend?: () => void}} Writes What the user may do with a record. */
 
+/** @param {Found} record */
+const isDeadLetter = (record) => record.headers.some(({ name }) => name === "dead.topic" || name === "__dlq.errors.topic");
+
+/** Why a dead letter failed, if its headers say so. @param {Found} record */
+const errorOf = (record) => printable(record.headers.findLast(({ name }) => name === "dead.error" || name === "__dlq.errors.message")?.value?.text);
+
+/** The header with the traceback of a dead letter's latest error. @param {Found} record */
+const tracebackOf = (record) => record.headers.findLast(({ name }) => name === "dead.traceback");
+
 /** Why a dead letter failed. @param {{record: Found}} props */
 const Failure = ({ record }) => html`<div class="failure">${errorOf(record) && html`<p class="note bad">${errorOf(record)}</p>`}
-  ${tracebackOf(record) && html`<pre class="schema" tabindex="0">${tracebackOf(record)?.value?.text}</pre>`}</div>`;
+  ${tracebackOf(record) && html`<pre class="schema" tabindex="0">${printable(tracebackOf(record)?.value?.text)}</pre>`}</div>`;
 
 /** @param {{record: Found} & Writes} props */
 const Details = ({ record, again, resend }) => html`<div class="opened"><${Failure} record=${record} />

@@ -35,7 +35,7 @@ export const live = { heard: 0, lost: true, held: false, events: /** @type {Happ
 const tell = () => watchers.forEach((watcher) => watcher());
 
 /** RFC 7396. @param {any} old @param {any} patch @returns {any} */
-export function merge(old, patch) {
+function merge(old, patch) {
   if (patch === null || typeof patch !== "object" || Array.isArray(patch)) return patch;
   const to = old && typeof old === "object" && !Array.isArray(old) ? { ...old } : {};
   for (const [key, value] of Object.entries(patch)) {

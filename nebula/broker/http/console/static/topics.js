@@ -4,11 +4,14 @@
 import { html, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
 import { bytes, clock, count, plural, quoted, short, span } from "./format.js";
-import { Resend, holdsDeadLetters } from "./queues.js";
+import { Resend } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
 import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
+
+/** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
+const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
 
 const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
 const TopicSchedules = lazy(() => import("./schedules.js").then((module) => module.TopicSchedules));

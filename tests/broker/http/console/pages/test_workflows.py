@@ -317,6 +317,14 @@ class WorkflowTests(BrowserTestCase):
             self.assertGreater(self.page.locator("td.error").bounding_box()["width"], 0.4 * width)
             self.assertLess(self.page.locator(".headers tr").first.bounding_box()["height"], 40)
 
+    def test_an_error_that_changes_the_direction_of_writing(self) -> None:
+        """If this failed, a record that an error quotes could reverse the rest of that error."""
+        headers = [("dead.topic", "files"), ("dead.error", "no file a\u202eb"), ("dead.traceback", "in a\u2067b")]
+        self.client.publish("files-dead", "k1", "{}", headers=headers, partition=0)
+        self.tab.go("#/topics/files-dead?open=0%2F0")
+        self.assertEqual(self.page.locator(".failure pre").inner_text(), "in a?b")
+        self.assertEqual(self.page.locator(".failure p").inner_text(), "no file a?b")
+
     def test_reset_one_partition(self) -> None:
         """Broken: nobody can skip one bad record from the console, or doing so moves other partitions."""
         self.client.create_topic("orders", 2)
