@@ -1,0 +1,104 @@
+"""A node is killed while it compacts a log, and another release opens that log."""
+
+from __future__ import annotations
+
+import os
+import signal
+from pathlib import Path
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula import NebulaClient
+from nebula.testing.processes import eventually
+from tests.support import ROOT
+from tests.system.upgrades.releases import RELEASES, MixedCluster, Release
+from tests.system.upgrades.upgrade_case import LONG_S
+
+TIER = "full"
+ALSO_TESTS = ("storage",)
+
+KILLER = """
+import os, signal, sys
+
+renamed = []
+
+def audit(event, arguments):
+    if event == "os.rename" and str(arguments[0]).endswith(".cleaned"):
+        renamed.append(arguments[0])
+    if renamed and event == {event!r} and str(arguments[0]).endswith({suffix!r}):
+        os.kill(os.getpid(), signal.SIGKILL)
+
+sys.addaudithook(audit)
+"""
+"""A `sitecustomize` module. An audit event precedes its system call."""
+MOMENTS = ("os.rename", ".cleaned"), ("os.remove", ".log")
+"""Before the first rewritten segment gets its name, and before the other segments that it replaces are removed."""
+KEYS, RECORDS = 20, 60
+
+
+class KilledNode(MixedCluster):
+    """One node that kills itself at a moment of its compaction, if `moment` is set."""
+
+    def __init__(self, release: Release) -> None:
+        super().__init__(release, 1)
+        self.add_settings({"RETENTION_CHECK": "0.2"})
+        self._forked = False
+        self.moment: tuple[str, str] | None = None
+
+    def environ(self, name: str) -> dict[str, str]:
+        environ = super().environ(name)
+        if self.moment is not None:
+            folder = Path(self.directory, "".join(self.moment))
+            folder.mkdir(exist_ok=True)
+            (folder / "sitecustomize.py").write_text(KILLER.format(event=self.moment[0], suffix=self.moment[1]))
+            environ["PYTHONPATH"] = os.pathsep.join((str(folder), environ.get("PYTHONPATH", str(ROOT))))
+        return environ
+
+    def run_with(self, release: Release | None, moment: tuple[str, str] | None = None) -> None:
+        self.releases["n1"], self.moment = release, moment
+        self.restart("n1")
+
+
+class InterruptedCompactionTests(SynchronousTestCase):
+    def interrupt(self, node: KilledNode) -> list[tuple[int, bytes | None, bytes | None]]:
+        """Fill a topic with small segments, and let the node die as it merges them. Return the records."""
+        with NebulaClient(node.bootstrap, timeout=LONG_S) as client:
+            client.create_topic("state", 1, 1, {"segment.bytes": "1024"})
+            for number in range(RECORDS):
+                client.publish("state", str(number % KEYS), f"{number:300}")
+            written = self.records(client)
+            client.alter_topic_configs("state", {"cleanup.policy": "compact", "segment.bytes": "100000"})
+        self.assertEqual(node.processes["n1"].wait(LONG_S), -signal.SIGKILL)
+        return written
+
+    def records(self, client: NebulaClient) -> list[tuple[int, bytes | None, bytes | None]]:
+        return [(each.offset, each.key, each.value) for each in client.consume("state", until_end=True)]
+
+    def check(self, release: Release, killed: Release | None, following: Release | None) -> None:
+        """Check both moments, in a cluster that `release` has founded."""
+        for moment in MOMENTS:
+            with KilledNode(release) as node:
+                node.stop("n1")
+                node.run_with(killed, moment)
+                written = self.interrupt(node)
+                node.run_with(following)
+                with NebulaClient(node.bootstrap, timeout=LONG_S) as client:
+                    found = self.records(client)
+                    self.assertEqual(found[-KEYS:], written[-KEYS:], (release, moment))
+                    self.assertEqual(found, [each for each in written if each in found], (release, moment))
+                    eventually("the log is compacted", lambda: len(self.records(client)) < 2 * KEYS)
+                    self.assertEqual(self.records(client)[-KEYS:], written[-KEYS:], (release, moment))
+                    self.assertEqual(client.publish("state", "k", "v")["offset"], RECORDS)
+
+    def test_latest_release(self) -> None:
+        """If this failed, an upgrade after a crash would lose records of a compacted topic, or stop its compaction."""
+        self.check(RELEASES[-1], RELEASES[-1], None)
+
+    def test_rollback(self) -> None:
+        """If this failed, the latest release would misread what the checkout leaves of a compaction."""
+        self.check(RELEASES[-1], None, RELEASES[-1])
+
+    def test_earlier_releases(self) -> None:
+        """If this failed, an upgrade that skips releases would lose records of a compacted topic after a crash."""
+        for release in RELEASES[:-1]:
+            self.check(release, release, None)
