@@ -24,10 +24,10 @@ READ_BYTES = 256 << 10
 ONE_BATCH = 1
 """The size of a read that returns exactly one batch."""
 ROWS_AT_ONCE = 250
-ROW_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 1, 4, 10, 2048
+INDEX_COST, DECODE_COST, BATCH_COST, BYTES_PER_UNIT = 4, 4, 10, 2048
 """The work of indexing a record, of decoding one, of reading a batch, and of its size, in the units of `Pace`."""
-LABEL_COST = 4
-"""The work of labelling a retry."""
+LABEL_COST, UPCOMING_COST = 4, 1
+"""The work of labelling a retry, and of finding the next schedule that will be due."""
 LOOKUP_COST = 150
 """The work of finding a batch by its offset, and of locating its records."""
 RECURRING_ROW_COST, RULE_COST = 20, 100
@@ -154,7 +154,7 @@ class ScheduleReader:
         while group := list(islice(rows, ROWS_AT_ONCE)):
             self._index.add(group, producer_id, retries)
             recurring = _count_recurring(group) if self._index.recurrences.states else 0
-            row_cost = ROW_COST + LABEL_COST if retries else ROW_COST
+            row_cost = INDEX_COST + LABEL_COST if retries else INDEX_COST
             yield row_cost * len(group) + RECURRING_ROW_COST * recurring
 
     # ── by offset ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -228,7 +228,7 @@ class ScheduleReader:
             offsets = []
             for entry in self._index.first(MAX_AHEAD_RECORDS, now_ms + AHEAD_MS):
                 offsets.append(offset_of(entry))
-                yield ROW_COST
+                yield UPCOMING_COST
             self._upcoming, self._upcoming_at_ms = sorted(offsets), now_ms
 
     def expire(self, now_ms: int) -> None:

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from base64 import b64encode
+from unittest.mock import Mock
 
-from twisted.internet.defer import fail
+from twisted.internet.defer import fail, succeed
 from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.schedules import scheduler
 from nebula.broker.schedules.calls import append_scheduled
+from nebula.broker.schedules.index import ScheduleIndex
+from nebula.broker.schedules.log_reader import ScheduleReader
 from nebula.broker.schedules.service import FAILING_S, LATE_S, Schedules
 from nebula.broker.schedules.transactions import TransactionCalls
 from nebula.broker.services.operations import ReportAcl, ReportRequest
@@ -200,6 +203,15 @@ class DeliveryTests(ScheduleCase):
         self.add(cancellation(names[1]))
         self.node.now_ms += 1
         self.assertEqual(self.delivered(), names[::2] + names[3::2])
+
+    def test_a_long_log_is_indexed_in_slices(self):
+        """If this failed, a new leader of many schedules would delay its clients by 10 ms or more in every turn."""
+        stored = Schedule(START_MS + 1000, None, b"v", (), 0).stored()
+        self.add(build_batch([(b"%d" % number, *stored, 0) for number in range(1200)]))
+        index, counts = ScheduleIndex(START_MS), []
+        turns = Mock(next=lambda: succeed(counts.append(index.pending)))
+        self.node.result(ScheduleReader(self.own, index, turns).catch_up)
+        self.assertEqual((counts, index.pending), ([500, 1000], 1200))
 
     def test_a_leader_that_has_not_read_its_log(self):
         """If this failed, it would report that nothing is pending, and that a backup divides no delivery."""
