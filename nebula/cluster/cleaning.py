@@ -28,7 +28,7 @@ from typing import Any, NamedTuple
 from nebula.cluster.configs import INT64_MAX, UNRECONCILED, effective_config, is_being_promoted, is_tiered
 from nebula.model import Offset
 
-TIMES_READ = 8
+MAX_AGE_CHECKS = 8
 """How many uncompacted segments are checked for their age at once, oldest first.
 Each check is a read on the reactor's thread. The others are checked when these are compacted."""
 
@@ -53,10 +53,12 @@ class SegmentSummaries(Sequence[SegmentSummary]):
         self.times_ms = times_ms
 
     @classmethod
-    def of(cls, pieces: Sequence[SegmentSummary]) -> SegmentSummaries:
-        if isinstance(pieces, SegmentSummaries):
-            return pieces
-        return cls(lambda n: pieces[n][:2], [each.size for each in pieces], [each.newest_ms for each in pieces])
+    def of(cls, segments: Sequence[SegmentSummary]) -> SegmentSummaries:
+        if isinstance(segments, SegmentSummaries):
+            return segments
+        return cls(
+            lambda number: segments[number][:2], [each.size for each in segments], [each.newest_ms for each in segments]
+        )
 
     def __len__(self) -> int:
         return len(self.sizes)
@@ -68,7 +70,7 @@ class SegmentSummaries(Sequence[SegmentSummary]):
 
     def count_before(self, offset: Offset) -> int:
         """The number of segments that end at `offset` or earlier."""
-        return bisect_right(self, offset, key=lambda piece: piece.end)
+        return bisect_right(self, offset, key=lambda segment: segment.end)
 
     def count_older(self, time_ms: int) -> int:
         """The number of segments before the first that has a record of `time_ms` or later."""
@@ -101,7 +103,7 @@ class RetentionConfig(NamedTuple):
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> RetentionConfig:
-        """The values in force."""
+        """Read the effective values from a topic's configs."""
 
         def number(name: str) -> int:
             return int(effective_config(configs, name))
@@ -130,23 +132,39 @@ class RetentionConfig(NamedTuple):
 
 
 def new_start(
-    pieces: Sequence[SegmentSummary], high: Offset, now_ms: int, policy: RetentionConfig, needs: NeededOffsets
+    segments: Sequence[SegmentSummary],
+    high_watermark: Offset,
+    now_ms: int,
+    policy: RetentionConfig,
+    needs: NeededOffsets,
 ) -> Offset:
-    """The new log start: the first piece's base if nothing is deleted. The last of `pieces` is the active segment."""
-    pieces = SegmentSummaries.of(pieces)
-    count = min(pieces.count_before(high), len(pieces) - 1)  # rule 1
+    """The new log start: the first segment's base if nothing is deleted. The last segment is the active one."""
+    segments = SegmentSummaries.of(segments)
+    count = min(segments.count_before(high_watermark), len(segments) - 1)  # rule 1
     if not policy.delete or not count:
-        return pieces[0].base
-    due = min(count, max(_old(pieces, now_ms, policy.ms), _too_much(pieces, policy), _too_many(pieces, policy)))
+        return segments[0].base
+    due = min(
+        count,
+        max(
+            _count_too_old(segments, now_ms, policy.ms),
+            _count_over_size(segments, policy),
+            _count_over_limit(segments, policy),
+        ),
+    )
     if policy.groups:
-        due = _spared(pieces, due, policy.group_bytes, needs)
+        due = _limit_by_groups(segments, due, policy.group_bytes, needs)
     if policy.consumed and needs.known and needs.every is not None:
-        due = max(due, min(count, pieces.count_before(needs.every)))
-    return pieces[due].base
+        due = max(due, min(count, segments.count_before(needs.every)))
+    return segments[due].base
 
 
 def wants_roll(
-    active: SegmentSummary, began_ms: int, log_start: Offset, high: Offset, now_ms: int, policy: RetentionConfig
+    active: SegmentSummary,
+    began_ms: int,
+    log_start: Offset,
+    high_watermark: Offset,
+    now_ms: int,
+    policy: RetentionConfig,
 ) -> bool:
     """Whether to roll the active segment now, because it is too old or nothing in it is needed any more.
 
@@ -158,20 +176,22 @@ def wants_roll(
         return False
     if active.end <= log_start or (0 <= began_ms <= now_ms - policy.segment_ms):
         return True
-    return active.end <= high and policy.delete and policy.ms >= 0 and 0 <= active.newest_ms < now_ms - policy.ms
+    return (
+        active.end <= high_watermark and policy.delete and policy.ms >= 0 and 0 <= active.newest_ms < now_ms - policy.ms
+    )
 
 
-def _old(pieces: SegmentSummaries, now_ms: int, limit_ms: int) -> int:
+def _count_too_old(segments: SegmentSummaries, now_ms: int, limit_ms: int) -> int:
     """How many segments are too old.
     Compaction can leave one without records: it is deleted with the next old one behind it."""
-    count = pieces.count_older(now_ms - limit_ms) if limit_ms >= 0 else 0
-    while count and pieces.times_ms[count - 1] < 0:
+    count = segments.count_older(now_ms - limit_ms) if limit_ms >= 0 else 0
+    while count and segments.times_ms[count - 1] < 0:
         count -= 1
     return count
 
 
-def _too_much(pieces: SegmentSummaries, policy: RetentionConfig) -> int:
-    sizes = pieces.sizes
+def _count_over_size(segments: SegmentSummaries, policy: RetentionConfig) -> int:
+    sizes = segments.sizes
     count, total = 0, sum(sizes)
     if policy.bytes >= 0:
         while count < len(sizes) and total - sizes[count] >= policy.bytes:
@@ -180,19 +200,19 @@ def _too_much(pieces: SegmentSummaries, policy: RetentionConfig) -> int:
     return count
 
 
-def _too_many(pieces: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
-    return max(0, len(pieces) - policy.segments) if policy.segments >= 1 else 0
+def _count_over_limit(segments: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
+    return max(0, len(segments) - policy.segments) if policy.segments >= 1 else 0
 
 
-def _spared(pieces: SegmentSummaries, due: int, max_bytes: int, needs: NeededOffsets) -> int:
+def _limit_by_groups(segments: SegmentSummaries, due: int, max_bytes: int, needs: NeededOffsets) -> int:
     """How many of the first `due` segments are deleted although groups may need some of them (rule 3)."""
     if needs.known and needs.live is None:
         return due
-    floor = needs.live if needs.known and needs.live is not None else pieces[0].base
-    first = min(due, pieces.count_before(floor))
-    kept = sum(pieces.sizes[first:due])
+    floor = needs.live if needs.known and needs.live is not None else segments[0].base
+    first = min(due, segments.count_before(floor))
+    kept = sum(segments.sizes[first:due])
     while first < due and 0 <= max_bytes < kept:
-        kept -= pieces.sizes[first]
+        kept -= segments.sizes[first]
         first += 1
     return first
 
@@ -213,7 +233,7 @@ class CompactionConfig(NamedTuple):
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> CompactionConfig:
-        """The values in force."""
+        """Read the effective values from a topic's configs."""
         is_held = bool(configs.get(UNRECONCILED)) and not configs.get("nebula.mirror")
         return cls(
             # A tiered topic may get the policy by a later default of the cluster. Its deleted keys would come back.
@@ -239,26 +259,26 @@ class CompactionGain(NamedTuple):
 
 
 def compaction_gain(
-    pieces: Sequence[SegmentSummary],
+    segments: Sequence[SegmentSummary],
     clean: Offset,
     now_ms: int,
     policy: CompactionConfig,
     first_ms: Callable[[int], int],
 ) -> CompactionGain:
-    """Estimate the benefit of compacting `pieces`, which are already compacted up to the offset `clean`.
+    """Estimate the benefit of compacting `segments`, which are already compacted up to the offset `clean`.
 
     `first_ms` reads the time of a piece's first batch, and returns 0 or less if there is none. It is called only where
     it matters.
     """
-    pieces = SegmentSummaries.of(pieces)
-    count = pieces.count_older(now_ms - policy.lag_ms + 1) if policy.lag_ms else len(pieces)
-    total = sum(pieces.sizes[:count])
-    dirty = range(pieces.count_before(clean), count)
+    segments = SegmentSummaries.of(segments)
+    count = segments.count_older(now_ms - policy.lag_ms + 1) if policy.lag_ms else len(segments)
+    total = sum(segments.sizes[:count])
+    dirty = range(segments.count_before(clean), count)
     before = now_ms - policy.max_lag_ms
-    overdue = policy.limited and any(0 < first_ms(number) < before for number in dirty[:TIMES_READ])
-    return CompactionGain(count, sum(pieces.sizes[dirty.start : count]) / total if total else 0.0, overdue)
+    overdue = policy.limited and any(0 < first_ms(number) < before for number in dirty[:MAX_AGE_CHECKS])
+    return CompactionGain(count, sum(segments.sizes[dirty.start : count]) / total if total else 0.0, overdue)
 
 
-def is_due(found: CompactionGain, policy: CompactionConfig) -> bool:
+def is_due(gain: CompactionGain, policy: CompactionConfig) -> bool:
     """Whether a compaction pass would gain enough."""
-    return policy.compact and found.dirty > 0 and (found.overdue or found.dirty >= policy.ratio)
+    return policy.compact and gain.dirty > 0 and (gain.overdue or gain.dirty >= policy.ratio)

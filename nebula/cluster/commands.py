@@ -47,15 +47,15 @@ class DeleteTopic:
 
 @dataclass(frozen=True, slots=True)
 class ForgetTier:
-    """The objects of a deleted topic, or of one in `ClusterState.tier_purges`, are removed from tiered storage."""
+    """Record that tiered storage has no more objects of a deleted topic, or of one in `ClusterState.tier_purges`."""
 
     topic_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class RecordTierStore:
-    """Make the store at this URL, which has the ID object with this id,
-    the only one that nodes upload to and delete from."""
+    """Record the cluster's object store, the only one that nodes upload to and delete from.
+    `store_id` is the content of the store's ID object."""
 
     store_id: str
     url: str
@@ -65,14 +65,14 @@ class RecordTierStore:
 
 @dataclass(frozen=True, slots=True)
 class RecordBackup:
-    """A complete backup has ended at this time."""
+    """Record the time at which a complete backup has ended."""
 
     time_ms: int
 
 
 @dataclass(frozen=True, slots=True)
 class RegisterNode:
-    """Make a node known under its name. A node also sends it when its disk (incarnation) or address is new."""
+    """Register a node under its name, or update its disk (incarnation) or address."""
 
     name: NodeName
     incarnation: str
@@ -87,7 +87,7 @@ class RegisterNode:
     """Where Raft listens. None, as in old commands, stands for (host, port + 1000)."""
     founded: Level = 0
     """The level at which the cluster was founded, if this node was one of the founders.
-    The first registration of all counts."""
+    Only that of the cluster's first registration takes effect."""
     rack: str = ""
     """The node's rack; empty if none is set. Registrations include it from level 3 on."""
 
@@ -101,7 +101,7 @@ class UnregisterNode:
 
 @dataclass(frozen=True, slots=True)
 class SetDrained:
-    """Mark a node as drained, or put it back.
+    """Mark a node as drained, or remove that mark.
     A drained node gets no new replicas and does not vote for the controller."""
 
     name: NodeName
@@ -154,15 +154,15 @@ class SetConfigs:
 
 @dataclass(frozen=True, slots=True)
 class EditConfigs:
-    """Change single configs. Lists are changed when the command is applied,
-    so that two changes at once are both kept."""
+    """Change individual configs.
+    Lists are edited when the command is applied, so that two concurrent changes are both kept."""
 
     scope: str
-    """"topic", "cluster" (defaults of all topics), "broker" or "group"."""
+    """One of "topic", "cluster" (defaults of all topics), "broker" or "group"."""
     name: str
     """The topic, the broker's node id, the consumer group, or nothing for the cluster."""
     edits: tuple[tuple[str, str, str | None], ...]
-    """Config, operation (`config_edits.OPERATIONS`), value."""
+    """The name, the operation (`config_edits.OPERATIONS`) and the value of each edit."""
     replace: bool = False
     """Whether to replace the existing configs instead of editing them."""
 
@@ -189,7 +189,7 @@ class Reassign:
 
 @dataclass(frozen=True, slots=True)
 class FinishReassign:
-    """The reassignment is done: the group's members are the nodes of `goal`, and no other node has files of it."""
+    """Finish a reassignment: the group's members are the nodes of `goal`, and no other node has files of it."""
 
     group: GroupID
     goal: tuple[NodeName, ...]
@@ -226,7 +226,7 @@ def encode(command: Command) -> bytes:
 
 
 def decode(encoded: bytes) -> Command:
-    """The command in bytes that `encode` made.
+    """Decode the result of `encode`.
 
     :raises DecodeError: the command is unknown, or a field is missing or has the wrong type.
     """

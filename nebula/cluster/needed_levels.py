@@ -1,7 +1,7 @@
-"""Which level must be finalized before a command may enter the controller's log.
+"""The level that must be finalized before a command may enter the controller's log.
 
-A node that does not know a command stops, and one that knows fewer configs refuses what the others carry out:
-then they have different clusters. So whoever submits a command asks here first.
+A node that does not know a command stops. One that knows fewer configs refuses a command that the others apply, and
+their states then differ. So a command's level is checked before it is proposed.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ def needed_level(command: Command) -> Level:
         return TIERS
     if isinstance(command, SetCredential) and len(command.salt) < 2 * USUAL_SALT:
         return FOURTH
-    if _keeps_for_ever(command):
+    if _sets_empty_policy(command):
         return FOURTH
     if isinstance(command, AccessCommand):
         return SECOND
@@ -109,7 +109,7 @@ def _enables_tiering(command: Command) -> bool:
     return any(value.strip().lower() != "false" for value in values)
 
 
-def _keeps_for_ever(command: Command) -> bool:
+def _sets_empty_policy(command: Command) -> bool:
     """Whether the command sets an empty cleanup.policy."""
     if isinstance(command, CreateTopic | SetConfigs):
         return not command.configs.get("cleanup.policy", "delete").strip()

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.cleaning import (
-    TIMES_READ,
+    MAX_AGE_CHECKS,
     CompactionConfig,
     CompactionGain,
     NeededOffsets,
@@ -224,7 +224,7 @@ class CompactionTests(SynchronousTestCase):
         """Broken: a log of a million segments is read on the reactor's thread."""
         self.rows = pieces(*[NOW] * 100)
         lag = {"cleanup_policy": "compact", "max_compaction_lag_ms": "50"}
-        self.assertEqual(len(self.tick(0, *[NOW] * 100, **lag)[2]), TIMES_READ)
+        self.assertEqual(len(self.tick(0, *[NOW] * 100, **lag)[2]), MAX_AGE_CHECKS)
 
     def test_the_active_segment_ends_by_then(self) -> None:
         """Broken: the records of a quiet topic stay uncompacted for `segment.ms`,

@@ -36,8 +36,8 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
     for old in before.roster:
         topics = topics_of(old.metadata(before.protocol) or old.protocols[0][1])
         reads = reads_of(old.assignment) if old.assignment else {}
-        custom = before.protocol not in STANDARD_ASSIGNORS and has_user_data(old.assignment)
-        if before.protocol_type != CONSUMER or topics is None or reads is None or custom:
+        has_custom_data = before.protocol not in STANDARD_ASSIGNORS and has_user_data(old.assignment)
+        if before.protocol_type != CONSUMER or topics is None or reads is None or has_custom_data:
             text = f"Group {before.name} has members that do not use the standard consumer assignors."
             raise GroupError(errors.GROUP_ID_NOT_FOUND, text)
         partitions = group.identified([TopicPartition(topic, number) for topic in reads for number in reads[topic]])
@@ -61,15 +61,16 @@ def upgraded_members(before: Group, group: ConsumerGroup, now: float) -> list[Co
 
 
 def classic_record(group: ConsumerGroup, wall_ms: int) -> dict[str, Any]:
-    """The group as the record of a classic one, if all of its members speak that protocol.
+    """Build the record of a classic group from a consumer group whose members all use the classic protocol.
 
-    It has no leader, which tells a coordinator that loads it that the members have yet to rebalance. As in Kafka, its
-    generation is the epoch in which the last member of the consumer protocol left: a member of an earlier one gets
-    ILLEGAL_GENERATION.
+    The record has no leader, which tells a coordinator that loads it that the members have yet to rebalance. As in
+    Kafka, its generation is the epoch in which the last member of the consumer protocol left: a member of an earlier
+    one gets ILLEGAL_GENERATION.
     """
     members = [(member, member.classic) for member in group.roster if member.classic is not None]
     known = [[name for name, _metadata in classic.protocols] for _member, classic in members]
-    protocol = next(filter(set(known[0]).intersection(*known).__contains__, known[0]))
+    common = set(known[0]).intersection(*known)
+    protocol = next(name for name in known[0] if name in common)
     generation = latest_counter(group.epoch_at_last_leave, *(member.epoch for member, _classic in members))
     rows = [
         {
@@ -103,11 +104,10 @@ def _assignment(group: ConsumerGroup, member: ConsumerMember) -> bytes:
 
 
 # Members that speak the classic protocol, in a group of the consumer protocol.
-# A running group is upgraded so, one process at a time.
+# That lets a running group be upgraded one process at a time.
 #
-# The coordinator has assigned already. So each JoinGroup is answered at once, nobody is the leader, and SyncGroup just
-# tells the member what it reads. When it has to give something up, or there is more for it, its heartbeats ask
-# it to join again.
+# The coordinator computes the assignment. So each JoinGroup gets its response at once, no member is the leader, and
+# SyncGroup only returns the member's assignment. When that changes, the responses to its heartbeats ask it to rejoin.
 
 
 def join_classic(
@@ -154,7 +154,7 @@ def _as_heartbeat(group: ConsumerGroup, request: JoinRequest, member_id: str) ->
 def _require_member(
     group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int | None
 ) -> ConsumerMember:
-    """The classic member, or without a generation any: operators remove members so.
+    """Find a classic member. Without a generation, find a member of either protocol, which an operator may remove.
 
     :raises GroupError: it is unknown, fenced, or of another generation.
     """
@@ -196,13 +196,13 @@ def heartbeat_classic(
     """Handle a heartbeat. :raises GroupError: the member is not of this generation, or has to join again."""
     member = _require_member(group, member_id, instance_id, generation)
     member.heard_at = now
-    if _has_to_join(group, member):
+    if _must_rejoin(group, member):
         if member.revoke_until == NEVER:
             group.start_rebalance_timeout(member, now)
         raise GroupError(errors.REBALANCE_IN_PROGRESS)
 
 
-def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
+def _must_rejoin(group: ConsumerGroup, member: ConsumerMember) -> bool:
     if is_later(group.assignment_epoch, member.epoch) or member.state is ReconciliationState.UNREVOKED:
         return True
     missing = group.target_assignment.get(member.member_id, frozenset()) - member.assigned.keys()

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.kafka.apis.metadata import PARTITION, START_S, TopicMetadataCache, TopicRows
+from nebula.broker.kafka.apis.metadata import MAX_START_WAIT_S, PARTITION_UNITS, TopicMetadataCache, TopicRows
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import PartitionPlacement, Topic
 from nebula.model import TopicPartition
@@ -124,24 +124,24 @@ class MetadataTests(SynchronousTestCase):
         """Broken: one topic of ten thousand partitions stops the node for as long as it takes to encode all of them."""
         self.know("large", 999, *(PartitionPlacement(10_000 + n, ("n1",)) for n in range(5000)))
         made: list[int] = []
-        rows = self.topic_metadata.go_on
+        rows = self.topic_metadata.encode_more
 
         def counted(*args: Any) -> int:
             units = rows(*args)
             made.append(units)
             return units
 
-        self.patch(self.topic_metadata, "go_on", counted)
+        self.patch(self.topic_metadata, "encode_more", counted)
         first = self.begin(9, [{"name": "large"}])
         turns = 0
         while not first.called:
             before = sum(made)
             self.clock.turn()
             turns += 1
-            self.assertLessEqual(sum(made) - before, Pace.SLICE + 2 * PARTITION)
+            self.assertLessEqual(sum(made) - before, Pace.SLICE + 2 * PARTITION_UNITS)
             other = self.begin(9, [{"name": "t000"}])
             self.assertEqual(self.successResultOf(other)["topics"].number, 1)
-        self.assertGreater(turns, 5000 * PARTITION // Pace.SLICE)
+        self.assertGreater(turns, 5000 * PARTITION_UNITS // Pace.SLICE)
         raw = b"".join(map(bytes, wire.encode_response(Api.Metadata, 9, 1, self.successResultOf(first))))
         rows_there = wire.decode_response(Api.Metadata, 9, memoryview(raw)[4:])[1]["topics"][0]["partitions"]
         self.assertEqual([row["partition_index"] for row in rows_there], list(range(5000)))
@@ -155,7 +155,7 @@ class MetadataTests(SynchronousTestCase):
         while not done.called:
             self.clock.turn()
             turns += 1
-        self.assertGreaterEqual(turns, 10_000 * PARTITION // Pace.SLICE)
+        self.assertGreaterEqual(turns, 10_000 * PARTITION_UNITS // Pace.SLICE)
         self.assertEqual(self.successResultOf(done)["topics"].number, 10_000)
 
 
@@ -225,7 +225,7 @@ class StartingTests(SynchronousTestCase):
         """Broken: librdkafka hears of no broker, and never asks again:
         whoever starts a program and its broker together waits for ever."""
         waits = [self.ask([]), self.ask([{"name": "t"}]), self.ask(None)]
-        self.node.clock.advance(START_S - 0.1)
+        self.node.clock.advance(MAX_START_WAIT_S - 0.1)
         self.assertEqual((self.ended, [wait.called for wait in waits]), (0, [False] * 3))
         self.node.clock.advance(0.2)
         self.assertEqual((self.ended, [self.successResultOf(wait) for wait in waits]), (3, [None] * 3))

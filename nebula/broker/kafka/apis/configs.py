@@ -70,7 +70,7 @@ PORTRAIT = Definition(
 SOURCE_TOPIC, SOURCE_BROKER, SOURCE_CLUSTER, SOURCE_STATIC, SOURCE_DEFAULT = 1, 2, 3, 4, 5
 SOURCE_GROUP = 8
 TYPES = {"boolean": 1, "string": 2, "int": 3, "short": 4, "long": 5, "double": 6, "list": 7, "class": 8, "password": 9}
-NOT_BUILT = {
+UNSUPPORTED_RESOURCES = {
     BROKER_LOGGER: "Nebula has no configurable loggers: a node's log level is fixed at startup.",
     CLIENT_METRICS: "Nebula does not support client metrics push (KIP-714).",
 }
@@ -91,7 +91,7 @@ class KafkaName(NamedTuple):
 
     kafka: str
     type: str
-    per: float = 0
+    factor: float = 0
     """The factor from seconds to Kafka's unit; 0 if the setting is not a duration."""
 
 
@@ -118,7 +118,7 @@ NAMES = {
     "retention_check": KafkaName("log.retention.check.interval.ms", "long", MS),
 }
 """Kafka's names for settings. The others are listed as ``nebula.`` plus their own name."""
-SECRET = ("password", "secret", "token", "join")
+SECRET_WORDS = ("password", "secret", "token", "join")
 """A setting with one of these in its name is shown without its value."""
 ADDRESS_SETTINGS = ("host", "port", "listen_clients")
 
@@ -134,7 +134,7 @@ class StaticConfig(NamedTuple):
 
 ORDER = "nebula.do/"
 """The config name prefix of orders. The order's name follows."""
-_FOLLOWS = (
+_DERIVED_PREFIXES = (
     "broker.id",
     "node.id",
     "process.roles",
@@ -145,7 +145,7 @@ _FOLLOWS = (
     "socket.",
 )
 REASONS = (
-    (_FOLLOWS, "it is determined by the nodes' settings"),
+    (_DERIVED_PREFIXES, "it is determined by the nodes' settings"),
     (("listener", "advertised.", "ssl.", "sasl."), "listeners are configured at startup"),
     (("log.cleaner.",), "compaction has no configurable buffers or threads"),
     (("num.", "background."), "a node uses one thread for everything except disk I/O"),
@@ -213,7 +213,7 @@ class ConfigApi:
                 raise UnknownTopic(f"unknown topic {name}")
             return topic_configs(topic.own, self.cluster.state.cluster_configs)
         if kind == BROKERS:
-            self._check_me(name)
+            self._check_broker_id(name)
             return self._broker_configs(name)
         if kind != GROUP:
             raise _unsupported_error(kind)
@@ -224,8 +224,8 @@ class ConfigApi:
                 raise CallRefused(refused.kafka_code, "send this request to the group's coordinator") from None
             return self._group_configs(name)
 
-    def _check_me(self, name: str) -> None:
-        """:raises ConfigRefused: it is the id of another broker."""
+    def _check_broker_id(self, name: str) -> None:
+        """:raises ConfigRefused: `name` is the ID of another broker."""
         if name not in ("", str(self.cluster.my_id)):
             raise ConfigRefused(
                 f"Unexpected broker id, expected {self.cluster.my_id} or empty string, but received {name}"
@@ -234,12 +234,14 @@ class ConfigApi:
     def _group_configs(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
         """A group's configs, including defaults. The group need not exist."""
         cluster, own_configs = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
-        effective, usual, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
+        effective, node_defaults, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
         for key, definition in sorted(GROUPS.items()):
-            chain = [_link(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
+            chain = [_synonym(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
             if key in (inherited := in_effect({}, cluster)):
-                chain.append(_link(cluster_name(key), inherited[key], SOURCE_CLUSTER))
-            rows.append(_row(definition, [*chain, _link(key, usual.get(key, definition.default), SOURCE_DEFAULT)]))
+                chain.append(_synonym(cluster_name(key), inherited[key], SOURCE_CLUSTER))
+            rows.append(
+                _row(definition, [*chain, _synonym(key, node_defaults.get(key, definition.default), SOURCE_DEFAULT)])
+            )
         return rows
 
     def _portrait(self, name: str) -> list[bodies.DescribeConfigsResponseConfigs]:
@@ -248,8 +250,8 @@ class ConfigApi:
         :raises GroupError: another node coordinates the group.
         """
         description = self.groups.portrait(name)
-        link = _link(PORTRAIT.name, json.dumps(description), SOURCE_DEFAULT)
-        return [_row(PORTRAIT, [link], read_only=True)] if description else []
+        synonym = _synonym(PORTRAIT.name, json.dumps(description), SOURCE_DEFAULT)
+        return [_row(PORTRAIT, [synonym], read_only=True)] if description else []
 
     def _broker_configs(self, name: str) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """A broker's dynamic configs (cluster-wide or its own), then its static ones. With an empty name, only the
@@ -258,14 +260,16 @@ class ConfigApi:
         state = self.cluster.state
         cluster = state.cluster_configs
         if not name:
-            return [_row(CLUSTER[key], [_link(key, value, SOURCE_CLUSTER)]) for key, value in sorted(cluster.items())]
+            return [
+                _row(CLUSTER[key], [_synonym(key, value, SOURCE_CLUSTER)]) for key, value in sorted(cluster.items())
+            ]
         own_configs = state.broker_configs.get(name, {})
         rows = []
         for definition in CLUSTER.values():
             key = definition.name
-            chain = [_link(key, own_configs[key], SOURCE_BROKER)] if key in own_configs else []
-            chain += [_link(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
-            rows.append(_row(definition, [*chain, _link(key, definition.default, SOURCE_DEFAULT)]))
+            chain = [_synonym(key, own_configs[key], SOURCE_BROKER)] if key in own_configs else []
+            chain += [_synonym(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
+            rows.append(_row(definition, [*chain, _synonym(key, definition.default, SOURCE_DEFAULT)]))
         rows += [_static_row(static) for static in self.static_configs()]
         return sorted(rows, key=lambda row: row["name"])
 
@@ -276,10 +280,10 @@ class ConfigApi:
         for key in keys:
             try:
                 report = await self.operations.report(key.removeprefix(PREFIX), caller)
-            except NebulaError as wrong:
-                if key.startswith(PREFIX + JOBS) and isinstance(wrong, (CallRefused, *CODES)):
+            except NebulaError as error:
+                if key.startswith(PREFIX + JOBS) and isinstance(error, (CallRefused, *CODES)):
                     raise
-                report = {"error": {"code": wrong.code, "text": str(wrong)}}
+                report = {"error": {"code": error.code, "text": str(error)}}
             text = json.dumps(report)  # all of it ASCII
             rows += [
                 {
@@ -303,18 +307,18 @@ class ConfigApi:
         for setting in SETTABLE:
             value = getattr(settings, setting.name)
             name = NAMES.get(setting.name) or KafkaName(
-                "nebula." + setting.name.replace("_", "."), _kind(setting.name, value)
+                "nebula." + setting.name.replace("_", "."), _config_type(setting.name, value)
             )
-            default = _text(setting.default, name) if setting.default is not MISSING else ""
+            default = _format_value(setting.default, name) if setting.default is not MISSING else ""
             # Settings that a test has made directly do not say which were given.
             given = setting.name in settings.given if settings.given else value != setting.default
             doc = f"{setting_descriptions()[setting.name]} Set at startup."
-            yield StaticConfig(_definition(name.kafka, name.type, default, doc), _text(value, name), given)
+            yield StaticConfig(_definition(name.kafka, name.type, default, doc), _format_value(value, name), given)
             if setting.name in DEPRECATED_NAMES and setting.name not in NAMES:
                 former = "nebula." + DEPRECATED_NAMES[setting.name].replace("_", ".")
                 yield StaticConfig(
                     _definition(former, name.type, default, f"Deprecated name of {name.kafka}."),
-                    _text(value, name),
+                    _format_value(value, name),
                     given,
                 )
         for known, kind, value, given in self._derived_configs():
@@ -324,17 +328,17 @@ class ConfigApi:
         """Kafka settings whose values are fixed in Nebula or derived from other settings."""
         settings, me = self.settings, str(self.cluster.my_id)
         nodes = len(self.cluster.state.nodes)
-        placed = not settings.given.isdisjoint(ADDRESS_SETTINGS)
+        has_address = not settings.given.isdisjoint(ADDRESS_SETTINGS)
         yield "broker.id", "int", me, True
         yield "node.id", "int", me, True
         yield "process.roles", "list", "broker,controller", False
         yield "log.dir", "string", settings.data_dir, "data_dir" in settings.given
-        yield "listeners", "list", ",".join(self.listeners.listening_at), placed
+        yield "listeners", "list", ",".join(self.listeners.listening_at), has_address
         yield (
             "advertised.listeners",
             "list",
             ",".join(self.listeners.advertised_as),
-            placed or "advertise" in settings.given,
+            has_address or "advertise" in settings.given,
         )
         yield "default.replication.factor", "int", str(min(3, max(1, nodes))), False
         yield "offsets.topic.replication.factor", "short", str(min(3, max(1, nodes))), False
@@ -349,20 +353,22 @@ class ConfigApi:
     async def incremental_alter_configs(
         self, body: bodies.IncrementalAlterConfigsRequest, version: int, caller: Caller
     ) -> Any:
-        return await self._alter(body, _incremental, caller)
+        return await self._alter(body, _incremental_edit, caller)
 
     async def alter_configs(self, body: bodies.AlterConfigsRequest, version: int, caller: Caller) -> Any:
         """Handle the legacy AlterConfigs: configs that are not named are reset to their defaults."""
-        return await self._alter(body, _whole, caller)
+        return await self._alter(body, _replacement, caller)
 
     async def _alter(self, body: Any, plan: Callable[[Any, str, str], EditConfigs], caller: Caller) -> Any:
-        """All changes of a resource are made, or none.
-        `plan` makes the command from its configs, its kind and its name."""
+        """Alter the resources of a request. All changes of one resource are applied, or none.
+
+        :param plan: builds the command from a resource's configs, kind and name.
+        """
         times = Counter((row["resource_type"], row["resource_name"]) for row in body["resources"])
 
         async def alter(resource: ConfigResource) -> dict[str, str] | None:
             if not body["validate_only"] and any(config["name"].startswith(ORDER) for config in resource["configs"]):
-                return await self._carry_out(resource, caller)
+                return await self._execute_order(resource, caller)
             if times[resource["resource_type"], resource["resource_name"]] > 1:
                 raise ConfigRefused("Each resource must appear at most once.")
             try:
@@ -378,8 +384,9 @@ class ConfigApi:
     def _validated_commands(
         self, resource: ConfigResource, plan: Callable[[Any, str, str], EditConfigs], caller: Caller
     ) -> list[EditConfigs]:
-        """The commands for a resource. :raises NebulaError: its configs would not be valid then, or the caller may not
-        set them.
+        """Build the commands that alter a resource.
+
+        :raises NebulaError: the new configs are invalid, or the caller may not set them.
         """
         _check_names(resource["configs"])
         (kind, current, known), state = self._target(resource), self.cluster.state
@@ -408,22 +415,21 @@ class ConfigApi:
         elif kind == "group":
             changed = [name for name in {*current, *after} if current.get(name) != after.get(name)]
             validate_group(after, changed, state.cluster_configs, usual_configs(self.settings))
-            if LETTERS_TO.name in changed and after.get(
-                LETTERS_TO.name
-            ):  # the group's members decide what is written there
+            if LETTERS_TO.name in changed and after.get(LETTERS_TO.name):
+                # The group's members decide what is written to that topic.
                 self.authorizer.require(caller, Operation.WRITE, Resource.TOPIC, after[LETTERS_TO.name])
             edits = (*edit.edits, *pause_end_edits(current, after, self.wall_ms()))
             return [EditConfigs(kind, edit.name, edits, replace=edit.replace)]
         return [edit]
 
-    async def _carry_out(self, resource: ConfigResource, caller: Caller) -> dict[str, str] | None:
+    async def _execute_order(self, resource: ConfigResource, caller: Caller) -> dict[str, str] | None:
         """Execute an order that was sent as a config change. :raises ConfigRefused: it cannot be executed."""
-        order, *more = resource["configs"]
+        order, *others = resource["configs"]
         name, value = order["name"].removeprefix(ORDER), order["value"] or ""
-        if not more and resource["resource_type"] == GROUP and name.startswith(JOBS):
+        if not others and resource["resource_type"] == GROUP and name.startswith(JOBS):
             result = await self.operations.order(name, value, caller)
             return result and {"error_message": json.dumps(result.value)}
-        if more or resource["resource_name"] != str(self.cluster.my_id):
+        if others or resource["resource_name"] != str(self.cluster.my_id):
             raise ConfigRefused(
                 "An administrative operation must be the only change in its request, and must name the node that "
                 "receives it."
@@ -449,7 +455,7 @@ class ConfigApi:
             _check_settable(resource["configs"], bool(name))
             if not name:
                 return "cluster", state.cluster_configs, CLUSTER
-            self._check_me(name)
+            self._check_broker_id(name)
             return "broker", state.broker_configs.get(name, {}), BROKER
         if kind == GROUP:
             if not name:
@@ -492,19 +498,18 @@ def _check_mirror_compaction(topic: Topic, after: Mapping[str, str]) -> None:
     if MIRROR in after and is_compacted and not was_compacted:
         raise BadConfig(
             f"Compaction would delete records of {topic.name} that the mirror's source has. "
-            "Set cleanup.policy there, or promote"
-            " the mirror first."
+            "Set cleanup.policy there, or promote the mirror first."
         )
 
 
 def _unsupported_error(kind: int) -> ConfigRefused:
-    return ConfigRefused(f"Unsupported resource type: {kind}. {NOT_BUILT.get(kind, '')}".strip())
+    return ConfigRefused(f"Unsupported resource type: {kind}. {UNSUPPORTED_RESOURCES.get(kind, '')}".strip())
 
 
 def _row(
     definition: Definition, chain: list[bodies.DescribeConfigsResponseSynonyms], read_only: bool = False
 ) -> bodies.DescribeConfigsResponseConfigs:
-    """A config by its chain of synonyms: the first is the value in force."""
+    """Build a config's row from its synonyms, of which the first has the effective value."""
     return {
         "name": definition.name,
         "value": chain[0]["value"],
@@ -518,7 +523,7 @@ def _row(
     }
 
 
-def _link(name: str, value: str, source: int) -> bodies.DescribeConfigsResponseSynonyms:
+def _synonym(name: str, value: str, source: int) -> bodies.DescribeConfigsResponseSynonyms:
     return {"name": name, "value": value, "source": source}
 
 
@@ -528,22 +533,27 @@ def topic_configs(
     """All configs of a topic: its own, the cluster's default, the built-in one."""
     for name, definition in sorted(DEFINITIONS.items()):
         broker_name = definition.broker or name
-        chain = [_link(name, own[name], SOURCE_TOPIC)] if name in own else []
+        chain = [_synonym(name, own[name], SOURCE_TOPIC)] if name in own else []
         if broker_name in cluster:
-            chain.append(_link(broker_name, cluster[broker_name], SOURCE_CLUSTER))
-        chain.append(_link(broker_name, definition.default, SOURCE_DEFAULT))
+            chain.append(_synonym(broker_name, cluster[broker_name], SOURCE_CLUSTER))
+        chain.append(_synonym(broker_name, definition.default, SOURCE_DEFAULT))
         yield _row(definition, chain, read_only=name in (MIRROR, PROMOTED))
 
 
 def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:
     """The row of a static setting: its value at startup, and its default if it has one."""
     definition, value, given = static
-    chain = [_link(definition.name, value, SOURCE_STATIC if given else SOURCE_DEFAULT)]
+    chain = [_synonym(definition.name, value, SOURCE_STATIC if given else SOURCE_DEFAULT)]
     if given and definition.default:
-        chain.append(_link(definition.name, definition.default, SOURCE_DEFAULT))
+        chain.append(_synonym(definition.name, definition.default, SOURCE_DEFAULT))
     row = _row(definition, chain, read_only=True)
     if definition.type == "password":
-        return {**row, "value": None, "is_sensitive": True, "synonyms": [{**link, "value": None} for link in chain]}
+        return {
+            **row,
+            "value": None,
+            "is_sensitive": True,
+            "synonyms": [{**synonym, "value": None} for synonym in chain],
+        }
     return row
 
 
@@ -551,16 +561,16 @@ def _definition(name: str, kind: str, default: str, doc: str = "Derived from the
     return Definition(name=name, type=kind, default=default, doc=doc, since=FIRST)
 
 
-def _kind(name: str, value: Any) -> str:
-    if any(word in name for word in SECRET):
+def _config_type(name: str, value: Any) -> str:
+    if any(word in name for word in SECRET_WORDS):
         return "password"
     kinds: dict[type, str] = {bool: "boolean", int: "int", float: "double"}
     return kinds.get(type(value), "string")
 
 
-def _text(value: Any, name: KafkaName) -> str:
-    if name.per:
-        return str(round(value * name.per))
+def _format_value(value: Any, name: KafkaName) -> str:
+    if name.factor:
+        return str(round(value * name.factor))
     if isinstance(value, bool):
         return str(value).lower()
     if isinstance(value, Mapping):
@@ -570,9 +580,9 @@ def _text(value: Any, name: KafkaName) -> str:
 
 def _check_names(configs: Sequence[bodies.AlterConfigsRequestConfigs]) -> None:
     names = Counter(config["name"] for config in configs)
-    twice = sorted(name for name, times in names.items() if times > 1)
-    if twice:
-        raise ConfigRefused(f"Error due to duplicate config keys: {', '.join(twice)}")
+    duplicates = sorted(name for name, times in names.items() if times > 1)
+    if duplicates:
+        raise ConfigRefused(f"Error due to duplicate config keys: {', '.join(duplicates)}")
 
 
 def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_broker: bool) -> None:
@@ -592,7 +602,7 @@ def _check_settable(configs: Sequence[bodies.AlterConfigsRequestConfigs], one_br
             raise ConfigRefused(reason)
 
 
-def _incremental(configs: list[bodies.IncrementalAlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
+def _incremental_edit(configs: list[bodies.IncrementalAlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
     edits: list[Edit] = []
     for config in configs:
         number, value = config["config_operation"], config["value"]
@@ -604,11 +614,11 @@ def _incremental(configs: list[bodies.IncrementalAlterConfigsRequestConfigs], ki
     return EditConfigs(kind, name, tuple(edits))
 
 
-def _whole(configs: list[bodies.AlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
+def _replacement(configs: list[bodies.AlterConfigsRequestConfigs], kind: str, name: str) -> EditConfigs:
     for config in configs:
         if config["value"] is None:
             raise ConfigRefused(f"Null value not supported for : {config['name']}")
-    return EditConfigs(kind, name, tuple((c["name"], "set", c["value"]) for c in configs), replace=True)
+    return EditConfigs(kind, name, tuple((config["name"], "set", config["value"]) for config in configs), replace=True)
 
 
 def why_not(name: str) -> str | None:
@@ -621,5 +631,5 @@ def why_not(name: str) -> str | None:
                 f"{name} cannot be changed while the broker is running: "
                 f"it is read at startup, from the setting {setting}."
             )
-    reason = next((reason for beginnings, reason in REASONS if name.startswith(beginnings)), None)
+    reason = next((reason for prefixes, reason in REASONS if name.startswith(prefixes)), None)
     return f"{name} cannot be set: {reason}." if reason is not None else None

@@ -45,7 +45,9 @@ if TYPE_CHECKING:
     OffsetsOfTopics = TypeVar(
         "OffsetsOfTopics", bodies.OffsetCommitRequestTopics, bodies.OffsetFetchRequestGroupsTopics
     )
-    Answered = TypeVar("Answered", bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics)
+    ResponseTopics = TypeVar(
+        "ResponseTopics", bodies.OffsetCommitResponseTopics, bodies.OffsetFetchResponseGroupsTopics
+    )
 
 UNSTABLE_SINCE = 7
 """The first version of OffsetFetch whose clients retry UNSTABLE_OFFSET_COMMIT."""
@@ -112,7 +114,7 @@ class OffsetApi:
             topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
             for part, row in zip(wanted["partitions"], answered["partitions"], strict=True):
                 tp, metadata = (wanted["name"], part["partition_index"]), part["committed_metadata"] or ""
-                row["error_code"] = self._unknown(topic, part["partition_index"])
+                row["error_code"] = self._partition_error(topic, part["partition_index"])
                 found.any_known |= not row["error_code"]
                 if not row["error_code"] and len(metadata) > self.groups.settings.metadata_max:
                     row["error_code"] = errors.OFFSET_METADATA_TOO_LARGE
@@ -186,7 +188,7 @@ class OffsetApi:
                 for part in row["partitions"]
             )
             if not all(may_commit(member, tp, body["generation_id_or_member_epoch"]) for tp in partitions):
-                return self._error_rows(body, _stale(version, in_transaction=producer is not None))
+                return self._error_rows(body, _stale_epoch_error(version, in_transaction=producer is not None))
         topics = checked.topics
         group.offsets.wanted |= checked.any_known
         if not checked.offsets:
@@ -208,10 +210,12 @@ class OffsetApi:
         rows = refused_rows(body, code)
         for topic in rows:
             for row in topic["partitions"]:
-                row["error_code"] = self._unknown(self.cluster.topic(topic["name"]), row["partition_index"]) or code
+                row["error_code"] = (
+                    self._partition_error(self.cluster.topic(topic["name"]), row["partition_index"]) or code
+                )
         return rows
 
-    def _unknown(self, topic: Topic | None, index: int) -> int:
+    def _partition_error(self, topic: Topic | None, index: int) -> int:
         """The error for a partition that does not exist.
         A node that has not caught up may know only a deleted topic of this name."""
         known = topic is not None and 0 <= index < len(topic.partitions) and self.cluster.caught_up
@@ -240,8 +244,11 @@ class OffsetApi:
                 # partitions, and would reset its position. It also retries only one of the two codes for a moved
                 # coordinator.
                 code, failed_topics = refused.kafka_code, asked if asked is not None and version < 8 else ()
-                why = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
-                topics = [_fetched_rows(topic["name"], topic["partition_indexes"], {}, why) for topic in failed_topics]
+                partition_code = errors.NOT_COORDINATOR if code == errors.COORDINATOR_NOT_AVAILABLE else code
+                topics = [
+                    _fetched_rows(topic["name"], topic["partition_indexes"], {}, partition_code)
+                    for topic in failed_topics
+                ]
                 return {"group_id": name, "error_code": code, "topics": topics}
             if (
                 asked is None
@@ -263,8 +270,9 @@ class OffsetApi:
         return {"groups": await each_row(body["groups"], fetch, echoing_row("group_id", topics=[]))}
 
     async def _confirmed_shard(self, name: str, member_id: str | None, epoch: int) -> GroupShard:
-        """Return a group's shard once this node's leadership is confirmed. :raises GroupError: it is not, or this
-        member may not read.
+        """Return a group's shard once this node's leadership is confirmed.
+
+        :raises GroupError: another node is the coordinator, or the member may not read offsets.
         """
         shard = self.groups.shard(name, nameless=True)
         group = shard.groups.get(name)
@@ -301,25 +309,27 @@ class OffsetApi:
         `stable` withholds those that an open transaction may replace."""
         offsets = group.offsets if group is not None else {}
         unstable: Container[tuple[str, int]] = group.offsets.waiting if group is not None and stable else ()
-        meant = {
+        current = {
             tp: offsets[tp]
             for tp in _partitions(asked, offsets)
             if tp in offsets and self.cluster.is_current_topic(tp[0], offsets[tp])
         }
         if asked is None:
-            topics = groupby(sorted(meant), itemgetter(0))
+            topics = groupby(sorted(current), itemgetter(0))
             return [
-                _fetched_rows(name, [p for _t, p in same], meant, 0, unstable)
-                for name, same in topics
-                if self._seen(caller, name)
+                _fetched_rows(name, [index for _topic, index in partitions], current, 0, unstable)
+                for name, partitions in topics
+                if self._may_describe(caller, name)
             ]
         if unrestored := self._awaiting_restore(group, asked, caller):
             unstable = unrestored.union(tp for tp in _partitions(asked, offsets) if tp in unstable)
         rows = []
         for topic in asked:
-            seen = self._seen(caller, topic["name"])
+            seen = self._may_describe(caller, topic["name"])
             code = 0 if seen else errors.TOPIC_AUTHORIZATION_FAILED
-            rows.append(_fetched_rows(topic["name"], topic["partition_indexes"], meant if seen else {}, code, unstable))
+            rows.append(
+                _fetched_rows(topic["name"], topic["partition_indexes"], current if seen else {}, code, unstable)
+            )
         return rows
 
     def _awaiting_restore(
@@ -328,24 +338,26 @@ class OffsetApi:
         """The requested partitions for which a restore may still set the group's offset. Without one, a consumer would
         reset its position, and repeat or skip records."""
         offsets = group.offsets if group is not None else {}
-        closed = [
+        restoring = [
             row
             for row in asked or ()
-            if (topic := self.cluster.topic(row["name"])) and topic.is_restoring and self._seen(caller, topic.name)
+            if (topic := self.cluster.topic(row["name"]))
+            and topic.is_restoring
+            and self._may_describe(caller, topic.name)
         ]
         return {
             tp
-            for tp in _partitions(closed, offsets)
+            for tp in _partitions(restoring, offsets)
             if tp not in offsets or not self.cluster.is_current_topic(tp[0], offsets[tp])
         }
 
-    def _seen(self, caller: Caller, topic: str) -> bool:
+    def _may_describe(self, caller: Caller, topic: str) -> bool:
         return self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, topic)
 
     async def offset_delete(
         self, body: bodies.OffsetDeleteRequest, version: int, caller: Caller
     ) -> bodies.OffsetDeleteResponse:
-        """OffsetDelete (KIP-496): offsets of topics that no member is subscribed to."""
+        """Handle OffsetDelete (KIP-496), which deletes the offsets of topics that no member subscribes to."""
 
         def refused(code: int) -> bodies.OffsetDeleteResponse:
             return {"error_code": code, "topics": []}
@@ -366,10 +378,16 @@ class OffsetApi:
             subscribed = errors.GROUP_SUBSCRIBED_TO_TOPIC if read is None or wanted["name"] in read else 0
             indexes = [part["partition_index"] for part in wanted["partitions"]]
             rows: list[bodies.OffsetDeleteResponsePartitions] = [
-                {"partition_index": index, "error_code": self._unknown(topic, index) or subscribed} for index in indexes
+                {"partition_index": index, "error_code": self._partition_error(topic, index) or subscribed}
+                for index in indexes
             ]
             topics.append({"name": wanted["name"], "partitions": rows})
-        partitions = [(t["name"], p["partition_index"]) for t in topics for p in t["partitions"] if not p["error_code"]]
+        partitions = [
+            (topic_row["name"], part["partition_index"])
+            for topic_row in topics
+            for part in topic_row["partitions"]
+            if not part["error_code"]
+        ]
         try:
             await shard.forget(group, partitions)
         except GroupError as error:
@@ -388,9 +406,9 @@ class OffsetApi:
                 known.append({**wanted, "name": topic.name})
         return known, unknown
 
-    def _with_topic_ids(self, topics: list[Answered]) -> list[Answered]:
-        """Rows with the ids of their topics; a topic deleted meanwhile has none and is left out."""
-        rows: list[Answered] = []
+    def _with_topic_ids(self, topics: list[ResponseTopics]) -> list[ResponseTopics]:
+        """Add the topic IDs to response rows. The row of a topic that was deleted meanwhile is omitted."""
+        rows: list[ResponseTopics] = []
         for row in topics:
             topic = self.cluster.topic(row["name"])
             topic_id = bytes.fromhex(topic.topic_id) if topic is not None else NO_ID
@@ -408,9 +426,8 @@ class OffsetApi:
             return {"topics": await self._commit_in_transaction(body, topics, version, caller)}
         known, unknown = self._resolve_topic_ids(topics)
         rows = await self._commit_in_transaction(body, known, version, caller)
-        for row, topic in zip(
-            rows, known, strict=True
-        ):  # the producer waits for every row, even of a topic deleted meanwhile
+        # The producer waits for every row, even for that of a topic that was deleted meanwhile.
+        for row, topic in zip(rows, known, strict=True):
             row["topic_id"] = topic["topic_id"]
         return {"topics": [partition_errors()(topic, errors.UNKNOWN_TOPIC_ID, None) for topic in unknown] + rows}
 
@@ -473,10 +490,12 @@ def _committing_group(
         )
     except GroupError as refused:
         stale = refused.kafka_code == errors.STALE_MEMBER_EPOCH
-        raise GroupError(_stale(version, in_transaction=in_transaction), str(refused)) if stale else refused from None
+        raise (
+            GroupError(_stale_epoch_error(version, in_transaction=in_transaction), str(refused)) if stale else refused
+        ) from None
 
 
-def _stale(version: int, *, in_transaction: bool) -> int:
+def _stale_epoch_error(version: int, *, in_transaction: bool) -> int:
     """The error code for a stale member epoch. Producers that name their topics do not know about member epochs."""
     return errors.ILLEGAL_GENERATION if in_transaction and version < BY_ID else errors.STALE_MEMBER_EPOCH
 
@@ -485,7 +504,9 @@ def refused_rows(body: bodies.OffsetCommitRequest, code: int) -> list[bodies.Off
     return [
         {
             "name": topic["name"],
-            "partitions": [{"partition_index": p["partition_index"], "error_code": code} for p in topic["partitions"]],
+            "partitions": [
+                {"partition_index": part["partition_index"], "error_code": code} for part in topic["partitions"]
+            ],
         }
         for topic in body["topics"]
     ]
@@ -508,15 +529,15 @@ def _fetched_rows(
     nothing = Committed(-1, -1, "", 0)
     rows: list[bodies.OffsetFetchResponseGroupsTopicsPartitions] = []
     for index in indexes:
-        waits = not code and (name, index) in unstable
-        committed = nothing if waits else offsets.get((name, index), nothing)
+        is_unstable = not code and (name, index) in unstable
+        committed = nothing if is_unstable else offsets.get((name, index), nothing)
         rows.append(
             {
                 "partition_index": index,
                 "committed_offset": committed.offset,
                 "metadata": committed.metadata,
                 "committed_leader_epoch": committed.leader_epoch,
-                "error_code": errors.UNSTABLE_OFFSET_COMMIT if waits else code,
+                "error_code": errors.UNSTABLE_OFFSET_COMMIT if is_unstable else code,
             }
         )
     return {"name": name, "partitions": rows}

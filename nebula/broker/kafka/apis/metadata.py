@@ -29,15 +29,15 @@ from nebula.model import Buffer, GroupID, TopicPartition
 from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
 
-IDS = 12
-"""First version that takes topics by id."""
-ELECT_S = 0.25
+TOPIC_IDS_SINCE = 12
+"""The first version that accepts topic IDs."""
+MAX_ELECTION_WAIT_S = 0.25
 """How long a response waits for an election. It delays later responses on the same connection."""
-CREATE_S = 1.0
+MAX_CREATION_WAIT_S = 1.0
 """How long a response waits for an automatically created topic. The client can do nothing else meanwhile."""
-START_S = 1.0
+MAX_START_WAIT_S = 1.0
 """How long a response waits for a newly started node to load the cluster's metadata."""
-NOTHING: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "topics": []}
+EMPTY_RESPONSE: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "topics": []}
 """A response without brokers. librdkafka never asks again after it, so a starting node sends it only to
 `CLIENTS_THAT_FAIL_OVER`."""
 CLIENTS_THAT_FAIL_OVER = ("nebula",)
@@ -55,10 +55,12 @@ class _MetadataResponse:
         self._caller = caller
         self._topic_metadata = api.topic_metadata
         self._pace = Pace(api.turns)
-        asked = body.get("include_topic_authorized_operations"), body.get("include_cluster_authorized_operations")
-        self._version, self._includes_operations = version, bool(asked[0])
-        self._cluster = api.authorizer.allowed(caller, Resource.CLUSTER) if asked[1] else NOT_ASKED
-        self._number = self._size = 0
+        self._version = version
+        self._includes_operations = bool(body.get("include_topic_authorized_operations"))
+        self._cluster_operations = NOT_ASKED
+        if body.get("include_cluster_authorized_operations"):
+            self._cluster_operations = api.authorizer.allowed(caller, Resource.CLUSTER)
+        self._row_count = self._size = 0
         self._data: list[Buffer] = []
         self._topic_metadata.fresh()
 
@@ -68,7 +70,7 @@ class _MetadataResponse:
         A possibly incomplete list is never returned, because clients would treat a missing topic as deleted.
         """
         cluster = self._api.cluster
-        await self._known()
+        await self._wait_for_metadata()
         if not cluster.caught_up:
             return self._response_without_metadata()
         for name in sorted(cluster.state.topics.topics):
@@ -76,18 +78,18 @@ class _MetadataResponse:
             if topic is not None and _is_listed(topic, self._caller) and self._may(Operation.DESCRIBE, name):
                 await self._add(topic)
             elif self._api.authorizer.enabled:
-                await self._spend(FOUND)
-        return self._whole()
+                await self._spend(LOOKUP_UNITS)
+        return self._finish()
 
     async def named(self, topics: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse | None:
         """Describe the named topics, after creating missing ones and waiting briefly if that improves the response."""
-        wants = list(dict.fromkeys(map(_want, topics)))
-        await self._known()
-        refused = await self._refused(wants)
-        seen = [want for want in wants if want not in refused]
+        requested = list(dict.fromkeys(map(_wanted_topic, topics)))
+        await self._wait_for_metadata()
+        refused = await self._refused(requested)
+        seen = [want for want in requested if want not in refused]
         creating = await self._create(seen)
         await self._wait_for_pending(seen, creating)
-        for name, topic_id in wants:
+        for name, topic_id in requested:
             topic = self._api.cluster.topic(name, topic_id)
             if topic is not None and (name, topic_id) not in refused:
                 await self._add(topic)
@@ -97,12 +99,12 @@ class _MetadataResponse:
                 row["error_code"] = errors.TOPIC_AUTHORIZATION_FAILED
             else:
                 row["topic_authorized_operations"] = self._operations(name or "")
-            self._put(wire.encode_rows(METADATA, self._version, "topics", [row]).data)
-            await self._spend(PARTITION)
-        self._refuse_if_isolated(wants)
-        return self._whole()
+            self._append_row(wire.encode_rows(METADATA, self._version, "topics", [row]).data)
+            await self._spend(PARTITION_UNITS)
+        self._refuse_if_isolated(requested)
+        return self._finish()
 
-    def _refuse_if_isolated(self, wants: list[WantedTopic]) -> None:
+    def _refuse_if_isolated(self, requested: list[WantedTopic]) -> None:
         """Clients keep asking a broker that responds, although the other nodes may know the topics and
         leaders that it lacks."""
         cluster = self._api.cluster
@@ -112,7 +114,7 @@ class _MetadataResponse:
                 cluster.leader(each.group)[0] == cluster.me.node for each in topic.partitions
             )
 
-        if cluster.is_isolated and not all(is_led_here(cluster.topic(*want)) for want in wants):
+        if cluster.is_isolated and not all(is_led_here(cluster.topic(*want)) for want in requested):
             self._caller.connection.end_soon()
 
     # ── authorization ───────────────────────────────────────────────────────────────────────────────────────────────
@@ -125,7 +127,7 @@ class _MetadataResponse:
             return NOT_ASKED
         return self._api.authorizer.allowed(self._caller, Resource.TOPIC, name)
 
-    async def _refused(self, wants: list[WantedTopic]) -> set[WantedTopic]:
+    async def _refused(self, requested: list[WantedTopic]) -> set[WantedTopic]:
         """The topics that the caller may not describe, and the missing ones that it may not create.
 
         An unknown topic ID is not denied, since it reveals nothing about any topic.
@@ -136,7 +138,7 @@ class _MetadataResponse:
         creates = self._creates and not self._api.authorizer.may(
             self._caller, Operation.CREATE, Resource.CLUSTER, CLUSTER_NAME
         )
-        for want in wants:
+        for want in requested:
             topic = self._api.cluster.topic(*want)
             name = topic.name if topic is not None else want[0]
             lacks = None
@@ -149,13 +151,13 @@ class _MetadataResponse:
             if name is not None and lacks is not None:
                 refused.add(want)
                 self._api.authorizer.denied(self._caller, lacks, Resource.TOPIC, name)
-            await self._spend(PARTITION)
+            await self._spend(PARTITION_UNITS)
         return refused
 
     def _lacks_write_to_create(self, name: str) -> bool:
         """Whether the request is to create a schedule topic, for a caller that may not schedule records."""
-        asks = self._body.get("allow_auto_topic_creation", True)
-        return bool(asks and target_of(name)) and not self._may(Operation.WRITE, name)
+        allows_creation = self._body.get("allow_auto_topic_creation", True)
+        return bool(allows_creation and target_of(name)) and not self._may(Operation.WRITE, name)
 
     # ── slices ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -170,12 +172,12 @@ class _MetadataResponse:
         )
         row = self._topic_metadata.row(topic, form)
         while not row.data:
-            await self._spend(self._topic_metadata.go_on(row, topic, form, self._pace.left))
-        self._put([row.data])
-        await self._spend(FOUND)
+            await self._spend(self._topic_metadata.encode_more(row, topic, form, self._pace.left))
+        self._append_row([row.data])
+        await self._spend(LOOKUP_UNITS)
 
-    def _put(self, data: list[Buffer]) -> None:
-        self._number += 1
+    def _append_row(self, data: list[Buffer]) -> None:
+        self._row_count += 1
         self._size += sum(map(len, data))
         if self._size > MAX_BYTES:
             raise CloseConnection
@@ -185,36 +187,36 @@ class _MetadataResponse:
         """The response of a node that has no cluster metadata yet. A Kafka broker would not be listening yet, so most
         clients are disconnected instead, and retry here or on another node.
         """
-        if self._asks_why:
-            return NOTHING
+        if self._fails_over:
+            return EMPTY_RESPONSE
         self._caller.connection.end()
         return None
 
     @property
-    def _asks_why(self) -> bool:
+    def _fails_over(self) -> bool:
         return self._caller.connection.software in CLIENTS_THAT_FAIL_OVER
 
-    def _whole(self) -> bodies.MetadataResponse | None:
+    def _finish(self) -> bodies.MetadataResponse | None:
         nodes = self._api.partitions.brokers(self._caller)
-        if not nodes and not self._asks_why:
+        if not nodes and not self._fails_over:
             return self._response_without_metadata()
-        topics: Any = wire.Encoded(self._number, self._data)  # stands for the list of them
+        topics: Any = wire.Encoded(self._row_count, self._data)  # stands for the list of them
         return {
             "brokers": nodes,
             "cluster_id": self._api.identity.cluster or None,
-            "controller_id": self._api.cluster.controller_id if self._asks_why else self._api.controller_among(nodes),
+            "controller_id": self._api.cluster.controller_id if self._fails_over else self._api.controller_among(nodes),
             "topics": topics,
-            "cluster_authorized_operations": self._cluster,
+            "cluster_authorized_operations": self._cluster_operations,
         }
 
     # ── waiting ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    async def _known(self) -> None:
+    async def _wait_for_metadata(self) -> None:
         """Wait briefly until this node has all metadata that the client may already have seen."""
         cluster = self._api.cluster
         await cluster.wait_for_seen_topics()
-        if not cluster.caught_up and (cluster.formed or not self._asks_why):
-            await cluster.wait_until(lambda: cluster.caught_up, START_S)
+        if not cluster.caught_up and (cluster.formed or not self._fails_over):
+            await cluster.wait_until(lambda: cluster.caught_up, MAX_START_WAIT_S)
         self._topic_metadata.fresh()
 
     @property
@@ -222,10 +224,10 @@ class _MetadataResponse:
         """Whether this request automatically creates missing topics."""
         return bool(self._body.get("allow_auto_topic_creation", True)) and self._api.authorizer.auto_create
 
-    async def _create(self, wants: list[WantedTopic]) -> bool:
+    async def _create(self, requested: list[WantedTopic]) -> bool:
         """Start creating the missing topics. Return whether any is being created."""
         creating, creates = False, self._creates
-        for name, topic_id in wants if self._body.get("allow_auto_topic_creation", True) else ():
+        for name, topic_id in requested if self._body.get("allow_auto_topic_creation", True) else ():
             if name is not None and target_of(name):
                 if self._may(Operation.WRITE, name):
                     self._api.topics.first_schedule(name, creates)
@@ -234,19 +236,19 @@ class _MetadataResponse:
                 creating = self._api.create_used(name, topic_id) or creating
             else:
                 continue
-            await self._spend(PARTITION)
+            await self._spend(PARTITION_UNITS)
         return creating
 
-    async def _wait_for_pending(self, wants: list[WantedTopic], creating: bool) -> None:
+    async def _wait_for_pending(self, requested: list[WantedTopic], creating: bool) -> None:
         """Wait briefly for pending topic creations and elections that would improve the response."""
         cluster, being_created, leaderless = self._api.cluster, list[WantedTopic](), list[GroupID]()
-        for want in wants:
+        for want in requested:
             topic = cluster.topic(*want)
             if topic is not None:
                 leaderless += await self._leaderless_groups(topic)
             elif want[0] in self._api.topics.creating:
                 being_created.append(want)
-            await self._spend(FOUND)
+            await self._spend(LOOKUP_UNITS)
 
         def settled() -> bool:
             """Checked whenever a leader changes. Stops at the first topic or partition that is not ready."""
@@ -260,7 +262,7 @@ class _MetadataResponse:
             return not (being_created or leaderless)
 
         if being_created or leaderless:
-            await cluster.wait_until(settled, CREATE_S if creating else ELECT_S)
+            await cluster.wait_until(settled, MAX_CREATION_WAIT_S if creating else MAX_ELECTION_WAIT_S)
             self._topic_metadata.fresh()
 
     async def _leaderless_groups(self, topic: Topic) -> list[GroupID]:
@@ -270,9 +272,9 @@ class _MetadataResponse:
             for info in topic.partitions:
                 if cluster.live_leader(info.group)[0] is None:
                     found.append(info.group)
-                await self._spend(3 * FOUND)
+                await self._spend(3 * LOOKUP_UNITS)
             cached_topic.led = not found  # if a leader has changed meanwhile, the cache has forgotten `cached_topic`
-        return [group async for group in self._pace.through(found, 3 * FOUND) if cluster.unled_lately(group)]
+        return [group async for group in self._pace.through(found, 3 * LOOKUP_UNITS) if cluster.unled_lately(group)]
 
 
 MAX_PARTITIONS = 2000
@@ -295,14 +297,16 @@ class MetadataApi:
     def metadata(
         self, body: bodies.MetadataRequest, version: int, caller: Caller
     ) -> bodies.MetadataResponse | Deferred[bodies.MetadataResponse | None]:
-        """Metadata: null topics (v0: an empty list) means all.
+        """Handle Metadata. A null list of topics, or an empty one in version 0, requests all topics.
 
-        Named topics whose leader has just died, or that are just being created, are waited for, a short time.
+        The response waits briefly for named topics that are being created, or whose leader has just failed.
         """
         wanted = body["topics"]
         if wanted is None or (version == 0 and not wanted):
             return Deferred.fromCoroutine(_MetadataResponse(self, body, version, caller).all_topics())
-        if version < IDS and any(w.get("name") is None or w.get("topic_id", NO_ID) != NO_ID for w in wanted):
+        if version < TOPIC_IDS_SINCE and any(
+            row.get("name") is None or row.get("topic_id", NO_ID) != NO_ID for row in wanted
+        ):
             return _refused(wanted)
         return Deferred.fromCoroutine(_MetadataResponse(self, body, version, caller).named(wanted))
 
@@ -348,7 +352,7 @@ class MetadataApi:
         asked = sorted({row["name"] for row in body["topics"]})
         first = cursor["topic_name"] if cursor is not None else ""
         if cursor is not None and (cursor["partition_index"] < 0 or (asked and first not in asked)):
-            return {"topics": [_topic(row["name"], errors.INVALID_REQUEST) for row in body["topics"]]}
+            return {"topics": [_error_row(row["name"], errors.INVALID_REQUEST) for row in body["topics"]]}
         listed = (name for name, topic in self.cluster.state.topics.topics.items() if _is_listed(topic, caller))
         names = [name for name in asked or sorted(listed) if name >= first]
         left = max(1, min(body["response_partition_limit"], MAX_PARTITIONS))
@@ -360,12 +364,14 @@ class MetadataApi:
             if not self.authorizer.may(caller, Operation.DESCRIBE, Resource.TOPIC, name):
                 if asked:
                     self.authorizer.denied(caller, Operation.DESCRIBE, Resource.TOPIC, name)
-                    topics.append(_topic(name, errors.TOPIC_AUTHORIZATION_FAILED))
+                    topics.append(_error_row(name, errors.TOPIC_AUTHORIZATION_FAILED))
                 continue
             topic, may = self.cluster.topic(name), self.authorizer.allowed(caller, Resource.TOPIC, name)
             if topic is None:
                 if asked:
-                    topics.append({**_topic(name, self.partitions.no_topic(name)), "topic_authorized_operations": may})
+                    topics.append(
+                        {**_error_row(name, self.partitions.no_topic(name)), "topic_authorized_operations": may}
+                    )
                 continue
             begin = cursor["partition_index"] if cursor is not None and name == first else 0
             end = min(len(topic.partitions), begin + left)
@@ -400,15 +406,15 @@ def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataRespo
         }
         for want in wanted
     ]
-    return {**NOTHING, "topics": rows}
+    return {**EMPTY_RESPONSE, "topics": rows}
 
 
-def _want(row: bodies.MetadataRequestTopics) -> WantedTopic:
+def _wanted_topic(row: bodies.MetadataRequestTopics) -> WantedTopic:
     topic_id = row.get("topic_id", NO_ID)
     return (row.get("name") if topic_id == NO_ID else None), topic_id
 
 
-def _topic(name: str, code: int) -> bodies.DescribeTopicPartitionsResponseTopics:
+def _error_row(name: str, code: int) -> bodies.DescribeTopicPartitionsResponseTopics:
     return {
         "name": name,
         "error_code": code,
@@ -438,16 +444,16 @@ def _with_eligible_replicas(row: bodies.MetadataResponsePartitions) -> bodies.De
 #    finished only for the requests already waiting for it.
 
 METADATA = wire.NUMBERS["Metadata"]
-MAX_KEPT = 32 << 20
+MAX_CACHE_BYTES = 32 << 20
 """The cache size in bytes: enough for 10,000 topics in a few versions.
 When full, the cache is cleared and refills on demand."""
-PARTITION, FOUND = 10, 1
+PARTITION_UNITS, LOOKUP_UNITS = 10, 1
 """Work units (see `process/turns.py`) for building and encoding a partition's row,
 and for a cache hit or a leader lookup."""
 
 
 class MetadataForm(NamedTuple):
-    """How a client wants it."""
+    """The encoding of a topic's row that a client has requested."""
 
     version: int
     operations: int
@@ -469,11 +475,11 @@ class CachedTopicRow:
         self._at = 0
         self._parts: list[Buffer] = []
 
-    def go_on(self, topic: Topic, form: MetadataForm, rows: TopicRows, limit: int) -> int:
+    def encode_more(self, topic: Topic, form: MetadataForm, rows: TopicRows, limit: int) -> int:
         """Encode at most `limit` more partitions, and return the number encoded."""
         first, end = self._at, min(len(topic.partitions), self._at + limit)
-        some = [rows.partition(topic, index) for index in range(first, end)]
-        self._parts += wire.encode_rows(METADATA, form.version, "topics.partitions", some).data
+        chunk = [rows.partition(topic, index) for index in range(first, end)]
+        self._parts += wire.encode_rows(METADATA, form.version, "topics.partitions", chunk).data
         self._at = end
         if end == len(topic.partitions):
             partitions: Any = wire.Encoded(end, self._parts)  # stands for the list of them
@@ -494,7 +500,7 @@ class CachedTopic:
         self.topic = topic
         self.rows: dict[MetadataForm, CachedTopicRow] = {}
         self.led = False
-        """Every partition is known to have a leader that can be reached."""
+        """Whether every partition is known to have a reachable leader."""
 
 
 class TopicMetadataCache(ClusterListener):
@@ -506,13 +512,13 @@ class TopicMetadataCache(ClusterListener):
         self._rows: TopicRows | None = None
         self._bytes = 0
         self.encoded = 0
-        """Topics encoded so far, in all forms: for tests."""
+        """The number of topic rows encoded so far. Tests read it."""
         cluster.listen(self)
 
     def topic_changed(self, name: str) -> None:
-        gone = self._topics.pop(name, None)
-        if gone is not None:
-            self._bytes -= sum(len(row.data) for row in gone.rows.values())
+        removed = self._topics.pop(name, None)
+        if removed is not None:
+            self._bytes -= sum(len(row.data) for row in removed.rows.values())
 
     def restored(self) -> None:
         self._topics.clear()
@@ -531,8 +537,8 @@ class TopicMetadataCache(ClusterListener):
         if found is not None and found.topic is topic:
             return found
         self.topic_changed(topic.name)
-        made = self._topics[topic.name] = CachedTopic(topic)
-        return made
+        created = self._topics[topic.name] = CachedTopic(topic)
+        return created
 
     def row(self, topic: Topic, form: MetadataForm) -> CachedTopicRow:
         """The topic's row, which may still be incomplete."""
@@ -542,21 +548,21 @@ class TopicMetadataCache(ClusterListener):
             row = cached_topic.rows[form] = CachedTopicRow()
         return row
 
-    def go_on(self, row: CachedTopicRow, topic: Topic, form: MetadataForm, units: int) -> int:
+    def encode_more(self, row: CachedTopicRow, topic: Topic, form: MetadataForm, units: int) -> int:
         """Encode more of a row: at least one partition, and about `units` of work. Return the units used."""
         assert self._rows is not None
-        made = row.go_on(topic, form, self._rows, max(1, units // PARTITION))
+        count = row.encode_more(topic, form, self._rows, max(1, units // PARTITION_UNITS))
         if row.data:
             self.encoded += 1
             self._keep(topic, row)
-        return PARTITION * (1 + made)
+        return PARTITION_UNITS * (1 + count)
 
     def _keep(self, topic: Topic, row: CachedTopicRow) -> None:
         cached_topic = self._topics.get(topic.name)
         if cached_topic is None or row not in cached_topic.rows.values():
             return  # forgotten meanwhile
         self._bytes += len(row.data)
-        if self._bytes > MAX_KEPT:
+        if self._bytes > MAX_CACHE_BYTES:
             self.restored()
 
 
@@ -592,12 +598,12 @@ class TopicRows:
         leader, term = self._view.live_leader(info.group)
         replicas = [ids.get(name, -1) for name in info.listed]
         local_replica = self._local_replicas.get(TopicPartition(topic.name, index))
-        late = self.full - {leader}
+        full_followers = self.full - {leader}
         if local_replica is None:
-            isr = [ids.get(name, -1) for name in info.replicas if name in up and name not in late]
+            isr = [ids.get(name, -1) for name in info.replicas if name in up and name not in full_followers]
         else:
             voting = {voter.node for voter in local_replica.members.voters if up.get(voter.node) == voter.incarnation}
-            isr = [ids.get(name, -1) for name in info.listed if name in voting - late]
+            isr = [ids.get(name, -1) for name in info.listed if name in voting - full_followers]
         return {
             "error_code": 0 if leader else errors.LEADER_NOT_AVAILABLE,
             "partition_index": index,

@@ -11,16 +11,16 @@ from nebula.cluster.groups.group_error import GroupError, GroupReply
 
 LIVENESS_CHECK_S = 1.0
 """Seconds between connection checks of a member whose request has waited for longer than its session timeout."""
-RANDOM = re.compile(r"(?<=-[0-9a-f]{6})[0-9a-f]{26}$")
+_RANDOM_TAIL = re.compile(r"(?<=-[0-9a-f]{6})[0-9a-f]{26}$")
 
 
 def short_name(member_id: str) -> str:
-    """A member in a message. Six of the 32 random digits at the end of its id are enough to find it."""
-    return RANDOM.sub("", member_id)
+    """Shorten a member ID for a message. Six of the 32 random digits at its end are enough to find the member."""
+    return _RANDOM_TAIL.sub("", member_id)
 
 
 Protocols = tuple[tuple[str, bytes], ...]
-"""(name, metadata) of each protocol, the one that the member prefers first."""
+"""The name and the metadata of each protocol, in the member's order of preference."""
 
 
 def _size(instance_id: str | None, client_id: str, protocols: Protocols) -> int:
@@ -29,12 +29,16 @@ def _size(instance_id: str | None, client_id: str, protocols: Protocols) -> int:
 
 
 class MemberConnection(Protocol):
+    """The client connection of a member."""
+
     @property
     def open(self) -> bool:
         """Whether the connection is still open."""
 
 
 class JoinRequest(NamedTuple):
+    """A JoinGroup request."""
+
     member_id: str
     instance_id: str | None
     """The configured id of a static member (KIP-345)."""
@@ -45,7 +49,7 @@ class JoinRequest(NamedTuple):
     protocol_type: str
     protocols: Protocols
     require_id: bool
-    """The client understands MEMBER_ID_REQUIRED (KIP-394)."""
+    """Whether the client understands MEMBER_ID_REQUIRED (KIP-394)."""
     reason: str = ""
     """Why the client joins, in its own words (KIP-800).
     The text may be of any length, so it is cut wherever it is kept."""
@@ -53,11 +57,11 @@ class JoinRequest(NamedTuple):
     """Whether the client supports `skip_assignment` (KIP-814),
     so that a returning static leader can be named as the leader."""
     line: MemberConnection | None = None
-    """The connection that it came through."""
+    """The connection on which the request arrived."""
 
     @property
     def nbytes(self) -> int:
-        """How many bytes the coordinator has to keep of it."""
+        """The bytes of the request that the coordinator has to keep."""
         return _size(self.instance_id, self.client_id, self.protocols)
 
 
@@ -74,6 +78,8 @@ class JoinResult(NamedTuple):
 
 
 class SyncResult(NamedTuple):
+    """The response to SyncGroup."""
+
     protocol_type: str
     protocol: str | None
     assignment: bytes
@@ -81,6 +87,8 @@ class SyncResult(NamedTuple):
 
 @dataclass(slots=True)
 class GroupMember:
+    """The coordinator's state for one member of a classic group."""
+
     member_id: str
     instance_id: str | None
     client_id: str
@@ -90,7 +98,7 @@ class GroupMember:
     protocols: Protocols
     assignment: bytes = b""
     heard_at: float = 0.0
-    """When its last request came, in seconds."""
+    """The time of the member's last request, in seconds."""
     on_joined: GroupReply[JoinResult] | None = None
     """Sends the JoinGroup response; set only while the member waits for it."""
     on_synced: GroupReply[SyncResult] | None = None
@@ -103,7 +111,7 @@ class GroupMember:
 
     @property
     def nbytes(self) -> int:
-        """How much of the coordinator's memory it takes, counted like `JoinRequest.nbytes`."""
+        """The member's memory use, counted like `JoinRequest.nbytes`."""
         return _size(self.instance_id, self.client_id, self.protocols)
 
     @property

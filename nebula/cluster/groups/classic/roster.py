@@ -18,9 +18,9 @@ MEMBER_BYTES = 900
 
 
 class Roster:
-    """The members of a group, their ids, and the protocols that all of them know.
+    """The members of a group, their ids, and the protocols that all of them support.
 
-    It counts how many know each protocol, so a join costs the same in a group of 2 and of 2,000.
+    The roster counts the supporters of each protocol, so a join costs the same in a group of 2 and of 2,000.
     """
 
     def __init__(self, grown: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
@@ -29,12 +29,12 @@ class Roster:
         self._account_memory = grown
         self.members: dict[str, GroupMember] = {}
         self.pending: dict[str, float] = {}
-        """Member ids that were given out and not used yet (KIP-394) -> when they expire."""
+        """The expiry time of each member ID that was issued and is not used yet (KIP-394)."""
         self._static: dict[str, str] = {}
         self._supporters: Counter[str] = Counter()
-        """Protocol → how many members know it."""
+        """The number of members that support each protocol."""
         self.nbytes = 0
-        """How many bytes all members have sent about themselves."""
+        """The size of all members' metadata, in bytes."""
 
     def __len__(self) -> int:
         return len(self.members)
@@ -83,7 +83,7 @@ class Roster:
         self._count(member.protocols, -1)
 
     def assign(self, assignments: Mapping[str, bytes]) -> None:
-        """Set what each member reads; `assignments` has it by member id."""
+        """Set the members' assignments, which are given by member ID."""
         for member in self:
             before, member.assignment = len(member.assignment), assignments.get(member.member_id, b"")
             self._account_memory(len(member.assignment) - before, member.client_host)
@@ -94,11 +94,8 @@ class Roster:
         self._account_memory(-(MEMBER_BYTES + before + len(member.assignment)), member.client_host)
         self._count(member.protocols, -1)
         member.client_id, member.client_host = request.client_id, request.client_host
-        member.session_ms, member.rebalance_ms, member.protocols = (
-            request.session_ms,
-            request.rebalance_ms,
-            request.protocols,
-        )
+        member.session_ms, member.rebalance_ms = request.session_ms, request.rebalance_ms
+        member.protocols = request.protocols
         member.line = request.line
         self._count(member.protocols, 1)
         self.nbytes += member.nbytes - before
