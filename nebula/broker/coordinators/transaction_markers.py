@@ -40,7 +40,7 @@ from nebula.wire import errors
 
 RETRY_S = 0.1
 """Seconds between two attempts: an election takes as long."""
-MARKERS_AT_ONCE = 500
+MARKERS_AT_ONCE = 200
 """The markers that are sent together, in one call for each node. Writing so many takes a few milliseconds."""
 FENCED = frozenset((errors.INVALID_PRODUCER_EPOCH,))
 """The errors of a partition that knows a later epoch of the producer. It has this marker, or one that replaces it."""
