@@ -304,7 +304,9 @@ class HindranceTests(ScheduleCase):
 
     def test_a_commit_that_is_refused(self):
         """If this failed, a failed transaction would count as a delivery, or stay open."""
-        patch = self.patch(self.node.transactions, "end", lambda *_: fail(TransactionRefused(errors.PRODUCER_FENCED)))
+        patch = self.patch(
+            self.node.transactions, "end", lambda *_args, **_kwargs: fail(TransactionRefused(errors.PRODUCER_FENCED))
+        )
         self.add(schedule(b"a"))
         self.wait(1)
         self.assertEqual((self.scheduler.delivered, self.scheduler.status()["state"]), (0, "failing"))

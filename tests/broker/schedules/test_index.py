@@ -20,7 +20,7 @@ def rows(entries):
 class IndexTests(SynchronousTestCase):
     def test_the_last_committed_record_counts(self):
         """If this failed, a replaced, cancelled or uncommitted schedule would be delivered, or a pending one lost."""
-        self.patch(index_module, "SLICE", 3)
+        self.patch(index_module, "ENTRIES_PER_SLICE", 3)
         rng, index, latest, uncommitted = random.Random(1), ScheduleIndex(0), {}, {1: [], 2: []}
         for now in range(600):  # also the next offset
             producer, committed = rng.choice([None, 1, 2]), []

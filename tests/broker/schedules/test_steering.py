@@ -115,7 +115,7 @@ class ActionTests(SteeringCase):
 
     def test_many_steps(self):
         """If this failed, an action would miss retries at the end of a step or a batch."""
-        for name, value in {"STEP_RETRIES": 7, "BATCH_RETRIES": 3, "SLICE": 4}.items():
+        for name, value in {"STEP_RETRIES": 7, "BATCH_RETRIES": 3, "ENTRIES_PER_SLICE": 4}.items():
             self.patch(steering, name, value)
         self.add(retries(*"x" * 30), *(build_batch([retry_row(offset)]) for offset in range(30, 40)))
         self.assertEqual((self.steer("run"), self.jobs_run()), (40, list(range(40))))
