@@ -1,5 +1,4 @@
-"""Breaking: a demo's nodes are killed, frozen and started again when the console asks.
-The process that started them does it.
+"""Kills, freezes and restarts a demo's nodes at the console's request.
 
 A node finds it by the variable NEBULA_CHAOS, a Unix socket that only the demo has. One line of JSON goes each way.
 """
@@ -17,20 +16,20 @@ from typing import Any
 from nebula.platforms import short_path
 from nebula.testing.processes import ProcessCluster
 
-DEEDS = ("kill", "freeze", "thaw", "start")
+ACTIONS = ("kill", "freeze", "thaw", "start")
 
 
 class Breaker:
-    """Serves one cluster; to be entered before its nodes are started."""
+    """The fault server of one cluster. Enter it before the cluster's nodes are started."""
 
     def __init__(self, cluster: ProcessCluster) -> None:
         self._cluster = cluster
         self._frozen: set[str] = set()
-        """Nodes that look dead and are not: to start one is to thaw it."""
+        """The nodes that were stopped with SIGSTOP. Starting one of them resumes it."""
         breaker = self
 
         class Handler(StreamRequestHandler):
-            """One order."""
+            """Handles one request."""
 
             def handle(self) -> None:
                 """Inject the requested fault, and respond with a description and the equivalent command."""
@@ -51,32 +50,35 @@ class Breaker:
         self._server.shutdown()
         self._server.server_close()
 
-    def carry_out(self, node: str, do: str) -> dict[str, Any]:
-        """``{"text", "command"}``, or ``{"error"}``."""
-        if do == "heal":
+    def carry_out(self, node: str, action: str) -> dict[str, Any]:
+        """Apply an action to a node. Return the fields `text` and `command`, or the field `error`."""
+        if action == "heal":
             return self._heal()
         process = self._cluster.processes.get(node)
-        if process is None or do not in DEEDS:
-            return {"error": f"Cannot {do!r} {node!r}. Valid actions: {', '.join(DEEDS)}."}
-        runs, pid = process.poll() is None, process.pid
-        if do == "start" and runs and node in self._frozen:
-            do = "thaw"
-        if runs == (do == "start"):
-            return {"error": f"{node} {'is already running' if runs else 'is not running'}."}
-        if do == "start":
+        if process is None or action not in ACTIONS:
+            return {"error": f"Cannot {action!r} {node!r}. Valid actions: {', '.join(ACTIONS)}."}
+        is_running, pid = process.poll() is None, process.pid
+        if action == "start" and is_running and node in self._frozen:
+            action = "thaw"
+        if is_running == (action == "start"):
+            return {"error": f"{node} {'is already running' if is_running else 'is not running'}."}
+        if action == "start":
             self._cluster.spawn(node)
             return {"text": f"{node} was restarted.", "command": None}
         signal_name, past_tense = {
             "kill": ("KILL", "killed"),
             "freeze": ("STOP", "frozen"),
             "thaw": ("CONT", "thawed"),
-        }[do]
+        }[action]
         process.send_signal(signal.Signals[f"SIG{signal_name}"])
-        (self._frozen.add if do == "freeze" else self._frozen.discard)(node)
+        if action == "freeze":
+            self._frozen.add(node)
+        else:
+            self._frozen.discard(node)
         return {"text": f"{node} is {past_tense}.", "command": f"kill -{signal_name} {pid}"}
 
     def _heal(self) -> dict[str, Any]:
-        """All nodes run."""
+        """Resume the frozen nodes, and restart the dead ones."""
         self._frozen.clear()
         for name, process in list(self._cluster.processes.items()):
             if process.poll() is None:

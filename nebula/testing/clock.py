@@ -74,7 +74,7 @@ class AdjustableSystem(RealSystem):
                 led.used_at += seconds  # its members are not idle
                 led.tick(shares.now())
         for node in nodes:
-            await until(node, "the nodes agree on the time", lambda: _has_the_time(node))
+            await until(node, "the nodes agree on the time", lambda: _trusts_its_clock(node))
         await deliver_schedules(nodes, int(self.time() * 1000))
         for node in nodes:
             node.coordinators._shards.sweeps._next = node.upkeep.compaction._looked_at = -math.inf
@@ -82,7 +82,9 @@ class AdjustableSystem(RealSystem):
         for node in nodes:
             replicas = node.replicas.by_name.values()
             await until(
-                node, "retention is applied", lambda: all(r.log_start >= r.start_goal for r in replicas if r.serving)
+                node,
+                "retention is applied",
+                lambda: all(replica.log_start >= replica.start_goal for replica in replicas if replica.serving),
             )
 
 
@@ -105,7 +107,9 @@ async def deliver_schedules(nodes: Collection[NebulaNode], due_ms: int) -> None:
     for node in nodes:
         shards = node.broker.transactions.shards
         await until(
-            node, "deliveries are committed", lambda: not any(target_of(n) for each in shards() for n in each.ending)
+            node,
+            "deliveries are committed",
+            lambda: not any(target_of(name) for each in shards() for name in each.ending),
         )
 
 
@@ -116,8 +120,8 @@ def _awaits_election(nodes: Collection[NebulaNode]) -> bool:
     return all(node.running for node in nodes) and any(tp not in served for tp, _replica in replicas)
 
 
-def _has_the_time(node: NebulaNode) -> bool:
-    """A node distrusts its own clock until it has read those of the others."""
+def _trusts_its_clock(node: NebulaNode) -> bool:
+    """Whether a node uses its own wall clock. It does so once it has read the clocks of the others."""
     return not node.clock.doubt_ms() and abs(node.clock.wall_ms() / 1000 - node.clock.wall_s()) < 1
 
 

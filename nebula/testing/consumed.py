@@ -39,16 +39,18 @@ def wait_until_consumed(
     began = time.monotonic()
     deadline = began + timeout + stalls_s * (timeout > 0)
     while True:
-        late = time.monotonic() >= deadline
+        is_late = time.monotonic() >= deadline
         try:
-            missing = _missing(client, group, topics, abandoned(group) if abandoned else {}, every=late)
+            missing = _describe_unconsumed(
+                client, group, topics, abandoned(group) if abandoned else {}, list_all=is_late
+            )
         except InvalidGroup:
             missing = ["The group does not exist: no consumer has joined it or committed an offset."]
         except ClientError as error:
             missing = [f"Its offsets cannot be read: {error}"]
         if not missing:
             return
-        if late:
+        if is_late:
             raise NotConsumed(
                 "\n  ".join([f"group {group} has not consumed all records within {timeout:g} s", *missing])
             )
@@ -79,8 +81,13 @@ def has_unconsumed(client: NebulaClient, topic: str, partition: int, offsets: ra
         return next(records, None) is not None  # otherwise only markers and aborted records are left
 
 
-def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned: Offsets, every: bool) -> list[str]:
-    """The group's state, and the first partition with records left or `every` one. Empty if there is none."""
+def _describe_unconsumed(
+    client: NebulaClient, group: str, topics: Sequence[str], abandoned: Offsets, list_all: bool
+) -> list[str]:
+    """The group's state, and the first partition with unconsumed records (all with `list_all`).
+
+    Empty if none has any.
+    """
     info = client.describe_group(group)
     state = f"The group is {info.state}, and has {len(info.members)} member{'s' * (len(info.members) != 1)}."
     retries = retry_topic(group)
@@ -100,7 +107,7 @@ def _missing(client: NebulaClient, group: str, topics: Sequence[str], abandoned:
                 continue
             where = "nothing is committed" if committed < 0 else f"the group is at offset {committed}"
             lines.append(f"{topic}-{partition}: {where}, and the partition ends at {end}.")
-            if not every:
+            if not list_all:
                 return [state, *lines]
     if not lines and arrived is not None and (now := _retry_offsets(client, retries)):
         pending = client.schedules(retries, limit=0)[0].pending

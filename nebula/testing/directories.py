@@ -1,5 +1,4 @@
-"""Temporary directories of clusters for tests.
-A test run that is killed leaves its own behind, and the next run removes it."""
+"""Temporary directories for test clusters. Those that a killed test run leaves behind are removed by the next run."""
 
 from __future__ import annotations
 
@@ -16,22 +15,24 @@ PREFIX = "nebula-"
 OWNER = "owner"
 """A file in each directory, locked as long as a process of the cluster lives."""
 MAX_CONCURRENT_REMOVALS = 16
-"""Folders that are removed at a time: on a busy disk each file waits for the file system's journal,
-and a cluster may have 100,000."""
+"""The number of directories that are removed concurrently.
+
+On a busy disk each file waits for the file system's journal, and a cluster may have 100,000 files.
+"""
 _owners: dict[str, int] = {}
 """Descriptors of the locked files, by directory."""
 
 
 def new_directory() -> str:
-    """Make a directory that `remove_directory` removes or, if this process is killed, a later run."""
+    """Create a directory. Remove it with `remove_directory`; if this process is killed, a later run removes it."""
     _remove_abandoned()
-    made = tempfile.mkdtemp(prefix=PREFIX)
-    path = os.path.join(made, OWNER)
+    directory = tempfile.mkdtemp(prefix=PREFIX)
+    path = os.path.join(directory, OWNER)
     owner = os.open(f"{path}.new", os.O_CREAT | os.O_RDWR, 0o600)
     try_lock(owner)
-    os.rename(f"{path}.new", path)  # so nobody sees it without its lock
-    _owners[made] = owner
-    return made
+    os.rename(f"{path}.new", path)  # so that the file is never visible without its lock
+    _owners[directory] = owner
+    return directory
 
 
 def owner_of(directory: str) -> tuple[int, ...]:
@@ -51,7 +52,7 @@ def _remove(directory: str) -> None:
     with (
         suppress(RuntimeError),
         ThreadPoolExecutor(MAX_CONCURRENT_REMOVALS) as pool,
-    ):  # a process that ends begins no more threads
+    ):  # an exiting interpreter starts no more threads
         for path in innermost:
             pool.submit(shutil.rmtree, path, ignore_errors=True)
     shutil.rmtree(directory, ignore_errors=True)

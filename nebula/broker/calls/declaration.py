@@ -46,7 +46,7 @@ class Handlers(Protocol):
 
 @dataclass(frozen=True, eq=False)
 class PeerCall(Generic[P, R]):
-    """One call. `peer_call` describes the fields."""
+    """The declaration of one call between nodes. See `peer_call` for the fields."""
 
     stub: Callable[P, R]
     name: str
@@ -67,14 +67,16 @@ class PeerCall(Generic[P, R]):
 
     @cached_property
     def params_type(self) -> Any:
-        """The type of the JSON value that has the parameters:
-        null for none, the parameter if there is one, or a list."""
+        """The JSON type of the parameters: null for none, the parameter's type for one, and a list for several."""
         *parameters, _result = self.types.values()
         return tuple.__class_getitem__(tuple(parameters)) if len(parameters) > 1 else next(iter(parameters), None)
 
     @staticmethod
     def to_params(arguments: tuple[Any, ...]) -> Any:
-        return arguments if len(arguments) > 1 else arguments[0] if arguments else None
+        """Convert a call's arguments to a value of `params_type`."""
+        if not arguments:
+            return None
+        return arguments if len(arguments) > 1 else arguments[0]
 
     @cached_property
     def to_arguments(self) -> Callable[[Any], tuple[Any, ...]]:

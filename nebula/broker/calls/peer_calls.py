@@ -26,7 +26,7 @@ class CallTransport(Protocol):
         """Call another node on its own link."""
 
     def level_for_calls(self, name: NodeName) -> Level:
-        """A level that the process supports which a call to `name` would reach now."""
+        """A feature level that is supported by the process that a call to `name` would reach now."""
 
 
 class PeerCalls:
@@ -96,7 +96,7 @@ class PeerCalls:
         return self._with_timeout(node, call, outcome)
 
     def _with_timeout(self, node: NodeName, call: PeerCall[P, R], outcome: Deferred[R]) -> Deferred[R]:
-        """Fail in time, without cancelling a handler on this node. The transport enforces `CALL_S`."""
+        """Apply the call's timeout, without cancelling a handler on this node. The transport enforces `CALL_S`."""
         if call.timeout_s >= CALL_S:
             return outcome
         limited: Deferred[R] = Deferred()

@@ -1,4 +1,4 @@
-"""The calls that carry other calls, and the one that shows that a node responds."""
+"""The calls that wrap other calls, and the liveness probe."""
 
 from __future__ import annotations
 

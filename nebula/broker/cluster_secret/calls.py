@@ -14,7 +14,7 @@ def rotate_secret(sender: NodeName, secret: str, expelled: list[NodeName], step:
 
 @peer_call("secrets_writable", CONNECTION_ORDER, since=SECOND, timeout_s=3.0, is_relayed=False)
 def try_writing_secrets() -> str:
-    """Write the receiver's file of secrets again. Returns why that has failed, or an empty string."""
+    """Test whether the receiver can rewrite its secret file. Returns the error, or an empty string."""
 
 
 @peer_call("expelled", CONNECTION_ORDER, since=SECOND, is_relayed=False)

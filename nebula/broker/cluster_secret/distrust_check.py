@@ -8,8 +8,8 @@ from twisted.logger import Logger
 
 from nebula.broker.kafka.server import NodeServer
 
-AFTER_S = 5.0
-"""Seconds without trust: longer than it takes all nodes to read a new secret file."""
+GRACE_PERIOD_S = 5.0
+"""How long a distrusted node keeps serving. All nodes read a new secret file within this time."""
 
 
 class DistrustCheck:
@@ -24,22 +24,22 @@ class DistrustCheck:
     def __init__(self, clients: NodeServer, distrusted: Callable[[], bool], seconds: Callable[[], float]) -> None:
         """:param distrusted: returns whether other nodes respond, and none of them trusts this node."""
         self._clients = clients
-        self._distrusted = distrusted
+        self._is_distrusted = distrusted
         self._seconds = seconds
-        self._since: float | None = None
+        self._distrusted_since: float | None = None
 
     def tick(self) -> None:
-        """Called about once a second."""
+        """Stop or resume serving clients. Called about once a second."""
         connections = self._clients.connections
-        if not self._distrusted():
-            self._since = None
+        if not self._is_distrusted():
+            self._distrusted_since = None
             if connections.closed:
                 connections.closed = ""
                 self.log.info("the other nodes trust this node again, so it is serving clients")
             return
-        if self._since is None:
-            self._since = self._seconds()
-        if not connections.closed and self._seconds() - self._since >= AFTER_S:
+        if self._distrusted_since is None:
+            self._distrusted_since = self._seconds()
+        if not connections.closed and self._seconds() - self._distrusted_since >= GRACE_PERIOD_S:
             connections.closed = "the other nodes do not trust this node"
             self._clients.close_all()
             self.log.critical(

@@ -10,45 +10,47 @@ from nebula.broker.trust.secret import Secret, admin_password
 
 
 class FirstCredentials:
-    """The password of `admin` is computed from the secret, and changes with it, until somebody chooses another.
+    """Derives the password of `admin` from the cluster secret, until an operator sets another.
 
-    The node that leads the controller replaces the password; the others would do it if that node ended.
+    After a rotation, the controller's leader replaces the password. Every node tracks the change, in case it becomes
+    the leader.
     """
 
     def __init__(self, authenticator: Authenticator, leads: Callable[[], bool]) -> None:
         self._authenticator = authenticator
-        self._leads = leads
-        self._previous_certificate: set[str] = set()
-        """Passwords that must not open the cluster any more."""
-        self._now = ""
-        self._counted = float("-inf"), False
-        """When `counts` was computed last, and what came out."""
+        self._leads_controller = leads
+        self._obsolete_passwords: set[str] = set()
+        """The passwords derived from previous secrets, which must be replaced."""
+        self._current_password = ""
+        self._checked_at, self._is_derived = float("-inf"), False
+        """The time and the cached result of the last call to `has_derived_password`."""
 
-    def changed(self, before: Sequence[Secret], now: Sequence[Secret]) -> None:
-        """The node uses other secrets."""
-        self._now = admin_password(now[0])
-        self._previous_certificate = (
-            self._previous_certificate | {admin_password(each) for each in (*before, *now)}
-        ) - {self._now}
+    def changed(self, previous: Sequence[Secret], current: Sequence[Secret]) -> None:
+        """Handle a change of the node's secrets."""
+        self._current_password = admin_password(current[0])
+        self._obsolete_passwords = (
+            self._obsolete_passwords | {admin_password(each) for each in (*previous, *current)}
+        ) - {self._current_password}
         self.tick()
 
     def tick(self) -> None:
-        """Called about once a second, until no former password counts."""
-        if self._previous_certificate:
-            found = self._authenticator.first_with(self._previous_certificate)
-            if not found:
-                self._previous_certificate.clear()
-            elif self._leads():
-                self._authenticator.replace_first(found, self._now)
+        """Replace an obsolete password, if `admin` still has one. Called about once a second."""
+        if self._obsolete_passwords:
+            mechanisms = self._authenticator.first_with(self._obsolete_passwords)
+            if not mechanisms:
+                self._obsolete_passwords.clear()
+            elif self._leads_controller():
+                self._authenticator.replace_first(mechanisms, self._current_password)
 
     @property
     def pending(self) -> bool:
         """Whether a former password may still be valid."""
-        return bool(self._previous_certificate)
+        return bool(self._obsolete_passwords)
 
-    def counts(self, secrets: Sequence[Secret]) -> bool:
+    def has_derived_password(self, secrets: Sequence[Secret]) -> bool:
         """Whether `admin`'s password derives from one of these secrets.
         This takes milliseconds, so the result is cached for a second."""
-        if monotonic() - self._counted[0] >= 1:
-            self._counted = monotonic(), bool(self._authenticator.first_with(map(admin_password, secrets)))
-        return self._counted[1]
+        if monotonic() - self._checked_at >= 1:
+            self._checked_at = monotonic()
+            self._is_derived = bool(self._authenticator.first_with(map(admin_password, secrets)))
+        return self._is_derived

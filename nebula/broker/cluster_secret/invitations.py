@@ -8,7 +8,7 @@ from hmac import compare_digest
 from nebula.broker.cluster_secret.report_types import JoinTokenRow
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.trust.token import LASTS_S
+from nebula.broker.trust.token import TOKEN_LIFETIME_S
 from nebula.cluster.access.tokens import AddJoinToken, JoinTokenCommand, JoinTokens, RevokeJoinToken
 from nebula.levels import JOIN_TOKEN_COMMANDS
 
@@ -24,12 +24,14 @@ class Invitations:
         """:param secret: returns the name of the cluster secret in use."""
         self._view = view
         self._wall_ms = wall_ms
-        self._secret = secret
+        self._secret_name = secret
         self._in_memory = JoinTokens()
 
     async def add(self, token_id: str, digest: str) -> None:
         """Accept the token with this id and digest for an hour."""
-        await self._apply(AddJoinToken(token_id, digest, self._secret(), self._wall_ms() + int(LASTS_S * 1000)))
+        await self._apply(
+            AddJoinToken(token_id, digest, self._secret_name(), self._wall_ms() + int(TOKEN_LIFETIME_S * 1000))
+        )
 
     async def revoke(self, token_id: str) -> None:
         self._in_memory.apply(RevokeJoinToken(token_id))
@@ -42,21 +44,23 @@ class Invitations:
             self._in_memory.apply(command)
 
     def admits(self, token_id: str, digest: str) -> bool:
-        known = self._valid().get(token_id)
-        return known is not None and compare_digest(known.digest.encode(), digest.encode())
+        """Whether a valid token has this ID and digest."""
+        token = self._valid_tokens().get(token_id)
+        return token is not None and compare_digest(token.digest.encode(), digest.encode())
 
     def rows(self) -> list[JoinTokenRow]:
         """The valid tokens, for `nebula token list`."""
         now = self._wall_ms()
         return [
-            {"id": each.token_id, "left_s": round((each.expires_ms - now) / 1000)} for each in self._valid().values()
+            {"id": each.token_id, "left_s": round((each.expires_ms - now) / 1000)}
+            for each in self._valid_tokens().values()
         ]
 
-    def _valid(self) -> dict[str, AddJoinToken]:
-        # A revocation may be pending.
+    def _valid_tokens(self) -> dict[str, AddJoinToken]:
+        # A node that has not caught up may lack a revocation, so it accepts no replicated token.
         replicated = self._view.state.access.join_tokens.rows if self._view.caught_up else {}
         return {
             token_id: token
             for token_id, token in (self._in_memory.rows | replicated).items()
-            if token.expires_ms > self._wall_ms() and token.secret == self._secret()
+            if token.expires_ms > self._wall_ms() and token.secret == self._secret_name()
         }

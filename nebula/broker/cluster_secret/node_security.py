@@ -65,55 +65,61 @@ class SecuredStart(NamedTuple):
 
 
 def secure_start(settings: NodeSettings, identity: Identity, listeners: Listeners) -> SecuredStart:
-    """Find the secret, and let the listeners for clients show certificates that follow from it.
+    """Load the secret, and let the client listeners present certificates that are derived from it.
 
-    :raises StartRefused: the node would be open to others by surprise, or cannot reach its cluster.
+    :raises StartRefused: the node would unexpectedly be open to other machines, or cannot reach its cluster.
     """
     secrets = find_secrets(settings, identity)
-    made = _on_secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
-    _warn(settings, identity, made.trust)
-    return made
+    start = _start_secured(settings, identity, listeners, secrets) if secrets else SecuredStart()
+    _warn_if_open(settings, identity, start.trust)
+    return start
 
 
-def _on_secured(s: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]) -> SecuredStart:
+def _start_secured(
+    settings: NodeSettings, identity: Identity, listeners: Listeners, secrets: tuple[Secret, ...]
+) -> SecuredStart:
     if not identity.born_open:
         identity.secure()
-    if s.auth == "on" or not identity.cluster:
+    if settings.auth == "on" or not identity.cluster:
         identity.require_auth()
     stage = SecurityStage.READY if identity.born_open else SecurityStage.CLOSED
-    trust = NodeTrust(s.node, secrets, stage=stage)
-    if s.client_tls == "auto":
-        kept = os.path.join(s.data_dir, FORMER)
-        listeners.secure(secrets, s.host, s.client_ca, plain_too=not identity.auth_required, kept=kept)
+    trust = NodeTrust(settings.node, secrets, stage=stage)
+    if settings.client_tls == "auto":
+        chain_path = os.path.join(settings.data_dir, FORMER)
+        listeners.secure(
+            secrets, settings.host, settings.client_ca, plain_too=not identity.auth_required, kept=chain_path
+        )
     return SecuredStart(trust, admin_password(secrets[0]))
 
 
-def _warn(s: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
+def _warn_if_open(settings: NodeSettings, identity: Identity, trust: NodeTrust | None) -> None:
     """Log a warning at every start if the cluster is open."""
-    at = open_to(s, identity)
-    if at and trust is not None:
+    address = open_to(settings, identity)
+    if address and trust is not None:
         text = (
             "{node} has a secret, but until all nodes of its cluster have it, anyone who reaches {at} has full access. "
             "Run `nebula doctor`"
         )
-        log.warn(text, node=s.node, at=at)
-    elif at:
+        log.warn(text, node=settings.node, at=address)
+    elif address:
         text = "{node} is not secured (--insecure): anyone who reaches {at} can read, change and delete all data"
-        log.warn(text, node=s.node, at=at)
-    elif s.auth == "on" and trust is None:
+        log.warn(text, node=settings.node, at=address)
+    elif settings.auth == "on" and trust is None:
         text = (
             "clients of {node} must authenticate, but any user of this machine can read, change and delete all data "
             "through the "
             "inter-node port. Add --secret-file to secure it"
         )
-        log.warn(text, node=s.node)
+        log.warn(text, node=settings.node)
 
 
-DIGEST = 64
+DIGEST_LENGTH = 64
 """The length of a token's digest, in characters."""
 
 
 class NodeSecurity(NodeService):
+    """The service that handles join tokens, secret rotation and the security report."""
+
     log = Logger()
 
     def __init__(
@@ -129,8 +135,7 @@ class NodeSecurity(NodeService):
         authenticator: Authenticator,
         clients: NodeServer,
     ) -> None:
-        """:param trust: what this node proves to others; None if its cluster is open,
-        and there is nothing to look after."""
+        """:param trust: this node's credentials for its peers; None if the cluster is open."""
         self.trust = trust
         self.tokens = Invitations(
             view, authenticator.wall_ms, lambda: trust.secrets[0].name if trust is not None else ""
@@ -144,7 +149,7 @@ class NodeSecurity(NodeService):
         self._authenticator = authenticator
         self._warnings = LimitedWarnings()
         """Rate-limits warnings about unauthenticated peers, which can retry without limit."""
-        self._first = FirstCredentials(authenticator, lambda: view.leader(CONTROLLER)[0] == identity.node)
+        self._first_credentials = FirstCredentials(authenticator, lambda: view.leader(CONTROLLER)[0] == identity.node)
         self._rekeying: Rekeying | None = None
         self._rotation: Rotation | None = None
         self._rotation_order: RotationOrder | None = None
@@ -159,7 +164,7 @@ class NodeSecurity(NodeService):
                 settings.data_dir,
                 lambda: trust.secrets,
                 self._rekeying.tick,
-                lambda: self._others() if view.caught_up else None,
+                lambda: self._other_nodes() if view.caught_up else None,
                 peers.peer_calls,
             )
             self._rotation_order = RotationOrder(
@@ -172,7 +177,7 @@ class NodeSecurity(NodeService):
                 listeners.trust.on_client_ca_removed = authenticator.client_ca_removed
 
     def serve_peers(self) -> None:
-        """Register what other nodes ask."""
+        """Register the handlers of peer calls."""
         if self._rotation_order is not None:
             self._rotation_order.serve_peers()
         if self._previous_certificate is not None:
@@ -187,17 +192,21 @@ class NodeSecurity(NodeService):
             ("rotate/", "Secret rotate", self._rotate),
         ):
             yield AdminOrder(
-                name=name, audit_name=audit_name, parse=self._if_secured, subjects=lambda each: [each.argument], run=run
+                name=name,
+                audit_name=audit_name,
+                parse=self._require_secured,
+                subjects=lambda each: [each.argument],
+                run=run,
             )
 
-    def _if_secured(self, request: OrderRequest) -> OrderRequest:
+    def _require_secured(self, request: OrderRequest) -> OrderRequest:
         if self.trust is None:
             raise ConfigRefused("this cluster is not secured, and has no secret")
         return request
 
     async def _invite(self, request: OrderRequest) -> None:
         assert self.trust is not None
-        if len(request.value) != DIGEST:
+        if len(request.value) != DIGEST_LENGTH:
             raise ConfigRefused("this is not the digest of a join token")
         if len(self.trust.secrets) > 1:
             raise ConfigRefused("a secret rotation is in progress; try again in a minute")
@@ -210,47 +219,47 @@ class NodeSecurity(NodeService):
         """Replace the secret, and expel the node whose ID is the argument, if there is one."""
         assert self.trust is not None and self._rotation_order is not None
         expelled, secret, caller = request
-        new, nodes = Secret(secret.encode()), self._view.state.nodes
+        new_secret, nodes = Secret(secret.encode()), self._view.state.nodes
         if self.trust.stage is not SecurityStage.CLOSED:
             raise ConfigRefused("the cluster is still being secured; run `nebula doctor` for the next step")
-        if not new.number:
+        if not new_secret.number:
             raise ConfigRefused("this secret was not generated by the nebula command")
         if caller.connection.certificate is None:
             raise ConfigRefused(
                 "the new secret would be sent in plaintext: connect with TLS, or rotate the secret manually"
             )
-        gone = [name for name in self._others() if str(nodes[name].node_id) == expelled]
-        if expelled and not gone:
+        expelled_names = [name for name in self._other_nodes() if str(nodes[name].node_id) == expelled]
+        if expelled and not expelled_names:
             raise ConfigRefused(f"{expelled} is not the id of another node in this cluster")
-        await self._rotation_order.run(new, self._others(), gone)
+        await self._rotation_order.run(new_secret, self._other_nodes(), expelled_names)
 
-    def invited(self, shown: dict[str, Any]) -> dict[str, Any]:
+    def invited(self, request: dict[str, Any]) -> dict[str, Any]:
         """Respond to a joining node's token with the cluster secret. The error is the same for every invalid token."""
         if self.trust is None:
             return {"error": "this node does not accept join requests"}
-        digest = digest_of(shown["secret"])
-        if len(self.trust.secrets) > 1 or not self.tokens.admits(shown["id"], digest):
+        digest = digest_of(request["secret"])
+        if len(self.trust.secrets) > 1 or not self.tokens.admits(request["id"], digest):
             text = "rejected a node that tried to join with the token {id!r}"
-            self._warnings.warn(self.log, "token", text, id=shown["id"][:8])
+            self._warnings.warn(self.log, "token", text, id=request["id"][:8])
             return {"error": "the token has expired, was revoked, or is unknown to this node"}
-        self.log.info("{name!r} is joining with the token {id}", name=shown["node"][:64], id=shown["id"])
+        self.log.info("{name!r} is joining with the token {id}", name=request["node"][:64], id=request["id"])
         return {"secrets": [secret.reveal() for secret in self.trust.secrets]}
 
     def tick(self) -> None:
-        """Called about once a second."""
+        """Reload changed files, and advance a rotation or a changeover. Called about once a second."""
         self._listeners.tick()
         if self._rekeying is not None:
             self._rekeying.tick()
         if self._changeover is not None and self._view.caught_up:
-            self._changeover.tick(self._others())
+            self._changeover.tick(self._other_nodes())
         if self._rotation is not None:
             self._rotation.tick()
             self._distrust.tick()
-            self._first.tick()
+            self._first_credentials.tick()
         if self._previous_certificate is not None:
             self._previous_certificate.tick()
 
-    def _others(self) -> list[str]:
+    def _other_nodes(self) -> list[str]:
         """The other registered nodes."""
         return [name for name in self._view.state.nodes if name != self._identity.node]
 
@@ -258,18 +267,18 @@ class NodeSecurity(NodeService):
         """End the sessions of the previous secret's delegation tokens,
         and replace the `admin` password derived from it."""
         self._authenticator.credentials_changed()
-        self._first.changed(before, now)
+        self._first_credentials.changed(before, now)
 
     def _is_distrusted(self) -> bool:
         """Whether most other nodes respond but distrust this one, and it has a link to none.
         A single such peer may itself be distrusted."""
         assert self.trust is not None
-        others = {*self._others(), *self._settings.peers}
+        others = {*self._other_nodes(), *self._settings.peers}
         return 2 * len(self.trust.lost & others) > len(others) and not self._peers.hellos()
 
-    def _waits(self) -> dict[str, str]:
+    def _unfinished_nodes(self) -> dict[str, str]:
         """The nodes that have not finished switching to a new secret, with the reasons."""
-        login = {self._identity.node: "the password of admin"} if self._first.pending else {}
+        login = {self._identity.node: "the password of admin"} if self._first_credentials.pending else {}
         return login | (self._rotation.waits() if self._rotation is not None else {})
 
     def security_report(self, caller: Caller) -> SecurityReport:
@@ -277,7 +286,7 @@ class NodeSecurity(NodeService):
         clients = [each for each in self._clients.connections if each.client_id not in (None, caller.client_id)]
         report = security_report(
             self.trust,
-            {name: self._peers.stage_of(name) for name in self._others()},
+            {name: self._peers.stage_of(name) for name in self._other_nodes()},
             clients,
             auth_required=self._identity.auth_required or self._settings.auth == "on",
             reached_at=beyond_loopback(self._settings),
@@ -286,6 +295,6 @@ class NodeSecurity(NodeService):
             **report,
             "port": self._listeners.gossip[1],
             "tokens": self.tokens.rows(),
-            "waits": self._waits(),
-            "first_login": self.trust is not None and self._first.counts(self.trust.secrets),
+            "waits": self._unfinished_nodes(),
+            "first_login": self.trust is not None and self._first_credentials.has_derived_password(self.trust.secrets),
         }

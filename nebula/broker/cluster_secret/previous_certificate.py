@@ -13,8 +13,11 @@ from nebula.model import NebulaError, NodeName
 
 
 class PreviousCertificate:
-    """Fetches the cross-signed certificates from other nodes. Clients may still trust the authority from before a
-    rotation, and a node that joined after the rotation cannot sign with it."""
+    """Fetches the cross-signed certificates from other nodes.
+
+    Clients may still trust the authority from before a rotation, and a node that joined after the rotation cannot sign
+    with it.
+    """
 
     def __init__(self, trust: ClientTrust, connected: Callable[[], Iterable[NodeName]], calls: PeerCalls) -> None:
         self._trust = trust
@@ -23,19 +26,19 @@ class PreviousCertificate:
         self._asked: set[NodeName] = set()
 
     def serve_peers(self) -> None:
-        """Register what other nodes ask."""
+        """Register the handler of the peer call."""
         get_cross_signed_certificates.serve(self._calls, lambda: self._trust.former)
 
     def tick(self) -> None:
-        """Called about once a second: ask each node once, until one has something."""
+        """Ask each connected node once, until one returns certificates. Called about once a second."""
         if self._trust.former:
             return
         for name in set(self._connected()) - self._asked:
             self._asked.add(name)
-            asked = self._calls.ask(name, get_cross_signed_certificates)
-            asked.addCallback(self._trust.adopt).addErrback(self._failed, name)
+            response = self._calls.ask(name, get_cross_signed_certificates)
+            response.addCallback(self._trust.adopt).addErrback(self._on_call_failed, name)
 
-    def _failed(self, failure: Failure, name: NodeName) -> None:
+    def _on_call_failed(self, failure: Failure, name: NodeName) -> None:
         """Let the node be queried again after a failed call."""
         failure.trap(NebulaError)
         self._asked.discard(name)

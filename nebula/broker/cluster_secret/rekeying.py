@@ -30,7 +30,7 @@ class Changeover:
         """`closed` is called when the node stops accepting peers that lack the secret."""
         self._trust = trust
         self._peers = peers
-        self._closed = closed
+        self._on_closed = closed
 
     def tick(self, others: Iterable[NodeName]) -> None:
         """Advance to the next stage if all other registered nodes have reached this node's stage."""
@@ -39,7 +39,7 @@ class Changeover:
             return
         trust.stage = SecurityStage(trust.stage + 1)
         if trust.stage is SecurityStage.CLOSED:
-            self._closed()
+            self._on_closed()
             self._peers.recheck_trust()
             self.log.info("all nodes have the secret: this node now rejects peers without it")
         self._peers.greet_again()
@@ -64,22 +64,22 @@ class Rekeying:
     """Called with the previous and the new secrets, once the node uses the new ones."""
 
     def __attrs_post_init__(self) -> None:
-        self._seen = self._state()
+        self._fingerprint = self._read_fingerprint()
 
-    def _state(self) -> tuple[int, int, int]:
+    def _read_fingerprint(self) -> tuple[int, int, int]:
         """A fingerprint that changes whenever the file changes."""
         try:
-            found = os.stat(self._path)
+            stat = os.stat(self._path)
         except OSError:
             return 0, 0, 0
-        return found.st_ino, found.st_mtime_ns, found.st_size
+        return stat.st_ino, stat.st_mtime_ns, stat.st_size
 
     def tick(self) -> None:
-        """Take the secrets up if the file has changed. A file that makes no sense changes nothing."""
-        state = self._state()
-        if state == self._seen:
+        """Reload the secrets if the file has changed. An invalid file is logged and ignored."""
+        fingerprint = self._read_fingerprint()
+        if fingerprint == self._fingerprint:
             return
-        self._seen = state
+        self._fingerprint = fingerprint
         try:
             secrets = read_secrets(self._path)
         except StartRefused as refused:
@@ -89,7 +89,7 @@ class Rekeying:
             self._use(secrets)
 
     def _use(self, secrets: tuple[Secret, ...]) -> None:
-        before = self._trust.secrets
+        previous = self._trust.secrets
         self._trust.use(secrets)
         if self._gossip.seal is not None:
             self._gossip.seal.use(self._trust.gossip_keys())
@@ -98,4 +98,4 @@ class Rekeying:
         names = ", ".join(secret.name for secret in secrets[1:])
         text = "this node now uses the secret {first}" + (", and accepts {others}" if names else ", and no other")
         self.log.info(text, first=secrets[0].name, others=names)
-        self._changed(before, secrets)
+        self._changed(previous, secrets)

@@ -26,12 +26,17 @@ TrustReport = TypedDict(
 
 
 class JoinTokenRow(TypedDict):
+    """A valid join token, with the seconds until it expires."""
+
     id: str
     left_s: int
 
 
 class SecurityReport(TrustReport):
     port: int
+    """The gossip port."""
     tokens: list[JoinTokenRow]
     waits: dict[str, str]
+    """The nodes that have not finished a secret rotation, with the reasons."""
     first_login: bool
+    """Whether the password of `admin` is still derived from the secret."""

@@ -43,7 +43,7 @@ ROTATION = "rotation"
 
 
 class RotationStep(IntEnum):
-    """How far a node is with a new secret."""
+    """A node's progress in a rotation."""
 
     NONE = 0
     """The node does not have the new secret."""
@@ -55,7 +55,7 @@ class RotationStep(IntEnum):
 
 
 def step_of(secrets: Sequence[Secret], new: Secret) -> RotationStep:
-    """How far a node with these secrets is."""
+    """The step of a node that has these secrets, in the rotation to `new`."""
     if new not in secrets:
         return RotationStep.NONE
     if secrets[0] != new:
@@ -65,6 +65,8 @@ def step_of(secrets: Sequence[Secret], new: Secret) -> RotationStep:
 
 @define(eq=False, repr=False, slots=False)
 class Rotation:
+    """One node's state in a secret rotation."""
+
     log = Logger()
 
     _me: NodeName
@@ -76,24 +78,24 @@ class Rotation:
     """Returns the node's current secrets."""
     _reload: Callable[[], None]
     """Makes the node read the file of secrets again."""
-    _others: Callable[[], Collection[NodeName] | None]
+    _other_nodes: Callable[[], Collection[NodeName] | None]
     """Returns the other registered nodes; None while this node does not know all of them."""
     _calls: PeerCalls
 
     def __attrs_post_init__(self) -> None:
-        self._asking: set[NodeName] = set()
+        self._in_flight: set[NodeName] = set()
         self._steps: dict[NodeName, RotationStep] = {}
         self._errors: dict[NodeName, str] = {}
-        """Why a node has not gone on, as far as it is known."""
-        self._kept = os.path.join(self._directory, ROTATION)
+        """The last known error of each node that cannot advance."""
+        self._state_path = os.path.join(self._directory, ROTATION)
         self.new: Secret | None = None
         """The secret that replaces the others; None while nothing is replaced."""
         self.expelled: frozenset[NodeName] = frozenset()
         self._restore()
 
     def serve_peers(self) -> None:
-        """Register what other nodes say."""
-        rotate_secret.serve(self._calls, self._heard)
+        """Register the handler of the peer call."""
+        rotate_secret.serve(self._calls, self._on_peer_step)
 
     def begin(self, new: Secret, expelled: Iterable[NodeName] = ()) -> None:
         """Start replacing all secrets with `new`, which expelled nodes never receive. Idempotent.
@@ -101,21 +103,21 @@ class Rotation:
         :raises NebulaError: this node cannot write its secrets.
         """
         reported_expelled = frozenset(expelled)
-        own_secrets, gone = self._secrets(), self.expelled | reported_expelled
-        known = new in own_secrets or new.rank < max(each.rank for each in own_secrets)
-        if known and self.new is None and (new not in own_secrets or len(own_secrets) == 1):
-            return  # it is old news
+        own_secrets, all_expelled = self._secrets(), self.expelled | reported_expelled
+        is_known = new in own_secrets or new.rank < max(each.rank for each in own_secrets)
+        if is_known and self.new is None and (new not in own_secrets or len(own_secrets) == 1):
+            return  # a late message of a finished rotation
         newest = max(filter(None, (new, self.new)), key=lambda each: each.rank)
-        if gone != (self.expelled if newest == self.new else reported_expelled):
+        if all_expelled != (self.expelled if newest == self.new else reported_expelled):
             newest = generate_next_secret([newest.number])  # an expelled node may have received that one (rule 2)
-        if (newest, gone) == (self.new, self.expelled):
+        if (newest, all_expelled) == (self.new, self.expelled):
             return
         if newest not in own_secrets:
             self._write([*own_secrets, newest])
         self._steps.clear()
         self._errors.clear()
-        self.new, self.expelled = newest, gone
-        self._keep()
+        self.new, self.expelled = newest, all_expelled
+        self._save_state()
 
     def tick(self) -> None:
         """Send the secret to the other nodes, and take the next step if they are ready. Called about once a second."""
@@ -126,7 +128,7 @@ class Rotation:
             self._end()
             return
         for name in self._pending_nodes():
-            if name not in self._asking:
+            if name not in self._in_flight:
                 self._send_secret(name)
         self._advance()
 
@@ -142,45 +144,45 @@ class Rotation:
 
     @property
     def step(self) -> RotationStep:
-        """How far this node is."""
+        """This node's step in the current rotation."""
         return step_of(self._secrets(), self.new) if self.new is not None else RotationStep.NONE
 
     def _pending_nodes(self) -> list[NodeName]:
-        return [name for name in self._others() or () if name not in self.expelled]
+        return [name for name in self._other_nodes() or () if name not in self.expelled]
 
     def _send_secret(self, name: NodeName) -> None:
         """Send the new secret to a node, which responds with its rotation step."""
         new, sent_step = self.new, self.step
         if new is None or name in self.expelled:
             return
-        self._asking.add(name)
+        self._in_flight.add(name)
 
         def answered(step: int) -> None:
             self._errors.pop(name, None)
-            self._note(name, new, step)
+            self._record_step(name, new, step)
 
         def failed(failure: Failure) -> None:
             failure.trap(NebulaError)
             self._errors[name] = failure.getErrorMessage()
 
         def finished(_none: None) -> None:
-            self._asking.discard(name)
+            self._in_flight.discard(name)
             self._advance()
             if (self.new, self.step) != (new, sent_step):
                 self._send_secret(name)  # otherwise it would learn of the new step a second later
 
-        asked = self._calls.ask(name, rotate_secret, self._me, new.reveal(), sorted(self.expelled), sent_step)
-        asked.addCallbacks(answered, failed).addBoth(finished)
+        response = self._calls.ask(name, rotate_secret, self._me, new.reveal(), sorted(self.expelled), sent_step)
+        response.addCallbacks(answered, failed).addBoth(finished)
 
-    def _heard(self, name: NodeName, secret: str, expelled: list[NodeName], step: int) -> int:
+    def _on_peer_step(self, name: NodeName, secret: str, expelled: list[NodeName], step: int) -> int:
         """Handle another node's report of the new secret and its step. Return this node's step."""
         new = Secret(secret.encode())
         self.begin(new, expelled)
-        self._note(name, new, step)
+        self._record_step(name, new, step)
         self._advance()
         return step_of(self._secrets(), new)
 
-    def _note(self, name: NodeName, new: Secret, step: int) -> None:
+    def _record_step(self, name: NodeName, new: Secret, step: int) -> None:
         """Record a node's step. Steps only increase, so a late response cannot undo one."""
         if new == self.new:
             self._steps[name] = max(
@@ -189,23 +191,23 @@ class Rotation:
 
     def _advance(self) -> None:
         """Take the next step if all others have taken this one."""
-        if self.new is None or self._others() is None:
+        if self.new is None or self._other_nodes() is None:
             return
-        step, rest = self.step, [each for each in self._secrets() if each != self.new]
+        step, old_secrets = self.step, [each for each in self._secrets() if each != self.new]
         if any(self._steps.get(name, RotationStep.NONE) < step for name in self._pending_nodes()):
             return
         if step is RotationStep.DONE:
             self._end()
             return
         try:
-            self._write([self.new, *rest] if step is RotationStep.ACCEPTS else [self.new])
+            self._write([self.new, *old_secrets] if step is RotationStep.ACCEPTS else [self.new])
         except NebulaError as error:
             self._errors[self._me] = str(error)
         else:
             self._advance()  # a single node need not wait for others
 
     def _write(self, secrets: Sequence[Secret]) -> None:
-        """Write these to the file, and use them. :raises NebulaError: it cannot be written."""
+        """Write the secret file and reload it. :raises NebulaError: the file cannot be written."""
         try:
             write_secrets(self._path, secrets)
         except OSError as error:
@@ -214,7 +216,7 @@ class Rotation:
         self._reload()
 
     def obstacle(self) -> str:
-        """Why this node cannot replace its secret by itself; empty if it can. It tries."""
+        """Rewrite the secret file as a test. Return the error, or an empty string."""
         try:
             write_secrets(self._path, self._secrets())
         except OSError as error:
@@ -223,32 +225,32 @@ class Rotation:
 
     # State that survives a restart.
 
-    def _keep(self) -> None:
+    def _save_state(self) -> None:
         assert self.new is not None
-        new = f"{self._kept}.new"
+        temporary_path = f"{self._state_path}.new"
         with suppress(OSError):  # then the other nodes send it again after a restart
-            with open(new, "w") as file:
+            with open(temporary_path, "w") as file:
                 json.dump({"secret": self.new.name, "expelled": sorted(self.expelled)}, file)
-            os.replace(new, self._kept)
+            os.replace(temporary_path, self._state_path)
 
     def _restore(self) -> None:
         with suppress(OSError, ValueError, KeyError, TypeError):
-            with open(self._kept) as file:
-                found = json.load(file)
-            self.new = next((each for each in self._secrets() if each.name == found["secret"]), None)
-            self.expelled = frozenset(found["expelled"]) if self.new is not None else frozenset()
+            with open(self._state_path) as file:
+                saved = json.load(file)
+            self.new = next((each for each in self._secrets() if each.name == saved["secret"]), None)
+            self.expelled = frozenset(saved["expelled"]) if self.new is not None else frozenset()
 
     def _end(self) -> None:
         self.new, self.expelled = None, frozenset()
         self._steps.clear()
         self._errors.clear()
         with suppress(OSError):
-            os.remove(self._kept)
+            os.remove(self._state_path)
 
 
-LEAVES_S = 2.0
+EXPULSION_GRACE_S = 2.0
 """Seconds that an expelled node gets to transfer its leaderships and stop."""
-STEP_S = 0.05
+POLL_INTERVAL_S = 0.05
 
 
 @define(eq=False, repr=False, slots=False)
@@ -261,26 +263,26 @@ class RotationOrder:
     _me: NodeName
     _rotation: Rotation
     _calls: PeerCalls
-    _up: Callable[[NodeName], bool]
+    _is_connected: Callable[[NodeName], bool]
     """Returns whether there is a link to a node."""
     _clock: Clock
     _stop: Callable[[], object]
-    """Ends this node in order."""
+    """Stops this node gracefully."""
 
     def __attrs_post_init__(self) -> None:
-        self._leaves = False
+        self._is_leaving = False
 
     def serve_peers(self) -> None:
-        """Register what other nodes ask."""
+        """Register the handlers of peer calls."""
         self._rotation.serve_peers()
         try_writing_secrets.serve(self._calls, self._rotation.obstacle)
         announce_expulsion.serve(self._calls, self._on_expelled)
 
     def _on_expelled(self) -> None:
-        """This node is to leave. One in foreign hands does not listen, and is locked out all the same."""
-        if self._leaves:
+        """Stop this node. A compromised node would ignore the call, but the rotation still locks it out."""
+        if self._is_leaving:
             return  # a duplicate notification
-        self._leaves = True
+        self._is_leaving = True
         text = "{me} was expelled from its cluster, and is stopping. To rejoin, it needs a new --data-dir and a token"
         self.log.critical(text, me=self._me)
         self._clock.callLater(0, self._stop)
@@ -289,12 +291,15 @@ class RotationOrder:
         """Begin to replace all secrets by `new`. The nodes continue by themselves, and those that are down follow when
         they return.
 
-        :raises ConfigRefused: it can never be done; nothing was changed."""
+        :raises ConfigRefused: the rotation could not finish, so it is not started."""
         expelled = sorted(self._rotation.expelled.union(expelled))  # an earlier order may not be done yet
-        stay = [name for name in others if name not in expelled]
+        remaining = [name for name in others if name not in expelled]
         if expelled and 2 * len(expelled) >= len(others) + 1:
             raise ConfigRefused("the remaining nodes would not form a quorum")
-        obstacles = [self._rotation.obstacle(), *await self._all([name for name in stay if self._up(name)])]
+        obstacles = [
+            self._rotation.obstacle(),
+            *await self._collect_write_errors([name for name in remaining if self._is_connected(name)]),
+        ]
         for obstacle in filter(None, obstacles):
             raise ConfigRefused(
                 f"{obstacle}. Rotate the secret at the file's source, as docs/security.md describes, or keep the file "
@@ -302,16 +307,16 @@ class RotationOrder:
                 "directory"
             )
         for name in expelled:
-            await self._send_off(name)
+            await self._notify_expelled(name)
         self._rotation.begin(new, expelled)
         self._rotation.tick()
 
-    async def _all(self, names: Sequence[NodeName]) -> list[str]:
+    async def _collect_write_errors(self, names: Sequence[NodeName]) -> list[str]:
         """The reasons why these nodes cannot write their secrets. A node that does not respond is not counted."""
-        asked = [self._calls.ask(name, try_writing_secrets) for name in names]
-        return [str(response) for done, response in await DeferredList(asked, consumeErrors=True) if done]
+        calls = [self._calls.ask(name, try_writing_secrets) for name in names]
+        return [str(response) for succeeded, response in await DeferredList(calls, consumeErrors=True) if succeeded]
 
-    async def _send_off(self, name: NodeName) -> None:
+    async def _notify_expelled(self, name: NodeName) -> None:
         """Give a node a moment to transfer its leaderships and stop.
         Otherwise its clients would get stale metadata from it."""
 
@@ -319,6 +324,6 @@ class RotationOrder:
             failure.trap(NebulaError)
 
         self._calls.ask(name, announce_expulsion).addErrback(failed)
-        until = self._clock.seconds() + LEAVES_S
-        while self._up(name) and self._clock.seconds() < until:
-            await pause(self._clock, STEP_S)
+        deadline = self._clock.seconds() + EXPULSION_GRACE_S
+        while self._is_connected(name) and self._clock.seconds() < deadline:
+            await pause(self._clock, POLL_INTERVAL_S)

@@ -12,8 +12,8 @@ from nebula.broker.trust.stage import SecurityStage
 from nebula.broker.trust.token import authority_of
 from nebula.model import NodeName
 
-SHOWN = 3
-"""Addresses of clients that are named."""
+MAX_LISTED_ADDRESSES = 3
+"""The maximum number of client addresses in the report."""
 
 
 def security_report(
@@ -30,7 +30,8 @@ def security_report(
     :param auth_required: whether clients must authenticate.
     :param reached_at: an address that other machines may reach; empty if there is none.
     """
-    bare = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
+    insecure_clients = [each for each in clients if each.certificate is None or each.principal == ANONYMOUS]
+    open_peers = sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN)
     return {
         "stage": trust.stage if trust is not None else SecurityStage.OPEN,
         "secret": trust.secrets[0].name if trust is not None else None,
@@ -38,11 +39,9 @@ def security_report(
         "number": max(secret.number for secret in trust.secrets) if trust is not None else 0,
         "certificate": client_authorities(trust.secrets[:1]).decode() if trust is not None else None,
         "authority": authority_of(trust.secrets[0]) if trust is not None else None,
-        "without": sorted(name for name, stage in others.items() if stage is SecurityStage.OPEN)
-        if trust is not None
-        else [],
+        "without": open_peers if trust is not None else [],
         "guarded": auth_required,
-        "open_clients": len(bare),
-        "from": sorted({each.address for each in bare})[:SHOWN],
+        "open_clients": len(insecure_clients),
+        "from": sorted({each.address for each in insecure_clients})[:MAX_LISTED_ADDRESSES],
         "reached_at": reached_at,
     }

@@ -28,7 +28,7 @@ from nebula.model import StartRefused
 
 
 class ClientService(NodeService):
-    """Serves Kafka's protocol, and publishing in process."""
+    """Serves Kafka's protocol, and publishes records for an embedding application."""
 
     def __init__(
         self,

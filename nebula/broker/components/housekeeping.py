@@ -10,8 +10,8 @@ from nebula.broker.process.repeated import Repeated
 from nebula.broker.process.turns import should_postpone
 from nebula.broker.services.service import NodeService
 
-TURN_S, PAUSE_S = 0.001, 0.002
-"""Seconds after which the remaining services wait for a later reactor turn, and the pause until then."""
+TIME_SLICE_S, PAUSE_S = 0.001, 0.002
+"""The time for ticks in one reactor turn, and the pause before the remaining services are ticked."""
 
 
 class HousekeepingService(NodeService):
@@ -22,7 +22,7 @@ class HousekeepingService(NodeService):
     ) -> None:
         self._clock, self._services = clock, services
         self._due: deque[NodeService] = deque()
-        self._pause: Timer | None = None
+        self._resume_timer: Timer | None = None
         self._timer = Repeated(clock, self._tick_services, interval_s)
         self.tick_within = self._timer.call_within
 
@@ -31,30 +31,30 @@ class HousekeepingService(NodeService):
         self._timer.start()
 
     def _tick_services(self, _late: float) -> None:
-        if self._pause is None:
+        if self._resume_timer is None:
             self._due = deque(self._services())
-            self._tick_some()
+            self._run_time_slice()
 
-    def _tick_some(self) -> None:
-        self._pause, began = None, self._clock.seconds()
+    def _run_time_slice(self) -> None:
+        self._resume_timer, began = None, self._clock.seconds()
         while self._due:
-            if self._clock.seconds() - began > TURN_S:
-                self._pause = self._clock.callLater(PAUSE_S, self._resume, self._clock.seconds() + PAUSE_S)
+            if self._clock.seconds() - began > TIME_SLICE_S:
+                self._resume_timer = self._clock.callLater(PAUSE_S, self._resume, self._clock.seconds() + PAUSE_S)
                 return
             self._due.popleft().tick()
 
     def _resume(self, due: float) -> None:
         if should_postpone(self._clock, due):
-            self._pause = self._clock.callLater(0, self._resume, due)
+            self._resume_timer = self._clock.callLater(0, self._resume, due)
         else:
-            self._tick_some()
+            self._run_time_slice()
 
     def _stop_timers(self) -> None:
         self._timer.stop()
         self._due.clear()
-        if self._pause is not None:
-            self._pause.cancel()
-            self._pause = None
+        if self._resume_timer is not None:
+            self._resume_timer.cancel()
+            self._resume_timer = None
 
     def disk_failed(self) -> None:
         self._stop_timers()  # the controller's replica may be gone already

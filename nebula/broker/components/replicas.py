@@ -32,7 +32,10 @@ from nebula.model import GroupID, NebulaError, Voter
 from nebula.raft import RaftSettings
 
 MAX_TICK_DELAY = 0.4
-"""Election timeouts for which a tick waits for peers' messages. Heartbeats must still leave in time."""
+"""The longest wait of a tick for peers' messages, as a fraction of the election timeout.
+
+Heartbeats must still be sent in time.
+"""
 
 
 class ReplicaService(NodeService):
@@ -58,7 +61,7 @@ class ReplicaService(NodeService):
         self._timer = Repeated(env.clock, self._tick_groups, lambda: self.host.pause, self._has_unread_messages)
         self._waiting_peers, self._max_wait_s = peers.waiting_connections, MAX_TICK_DELAY * settings.election_timeout
         self.stalls = Stalls()
-        """The delays of that timer."""
+        """The delays of the Raft groups' timer."""
         self._repair_thread = env.new_thread()
         repair_disk = RealDisk(Descriptors(0, env.system), env.system)
         self.repairs = Repairs(self._repair_thread, repair_disk, reactor.callLater, reopen)
@@ -81,12 +84,12 @@ class ReplicaService(NodeService):
             read_ahead=ReadAhead(self._read_thread, env.clock),
             catch_up=CatchUpPacer(reactor, BulkQueues(peers, self._memory.replication)),
         )
-        times = RaftSettings(election_timeout=settings.election_timeout, heartbeat=settings.heartbeat)
-        self.host = host = ReplicaHost(me, environment, times, on_disk_error, on_replica_error, self.repairs)
+        raft_settings = RaftSettings(election_timeout=settings.election_timeout, heartbeat=settings.heartbeat)
+        self.host = host = ReplicaHost(me, environment, raft_settings, on_disk_error, on_replica_error, self.repairs)
         self._samples = ReplicaSamples(host.replicas)
-        why_not = _why_no_fast_path(settings, reactor)
-        self.fast_path_status = _fast_path_status(why_not)
-        if not why_not:
+        disabled_reason = _why_no_fast_path(settings, reactor)
+        self.fast_path_status = _fast_path_status(disabled_reason)
+        if not disabled_reason:
             fast_path = FastPath(host.replicas, host.drain, peers, data.log_syncs, env.clock, env.clock.wall_ms)
             peers.attach_to(fast_path)
             reactor.wait_in(fast_path)
@@ -136,7 +139,7 @@ class ReplicaService(NodeService):
 
 
 def _why_no_fast_path(settings: NodeSettings, reactor: Any) -> str:
-    """Return why this node runs without the fast path; nothing if it has one."""
+    """Return why this node runs without the fast path, or an empty string if it uses it."""
     if not settings.fast_path:
         return "the setting fast_path=false"
     if native.EXTENSION is None:
@@ -146,8 +149,8 @@ def _why_no_fast_path(settings: NodeSettings, reactor: Any) -> str:
     return ""
 
 
-def _fast_path_status(why_not: str) -> str:
-    if why_not:
-        return f"off: {why_not}"
+def _fast_path_status(disabled_reason: str) -> str:
+    if disabled_reason:
+        return f"off: {disabled_reason}"
     why_no_tls = why_not_on_fast_path()
     return f"on, but not for TLS connections: {why_no_tls}" if why_no_tls else "on"

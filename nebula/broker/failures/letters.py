@@ -25,7 +25,7 @@ from nebula.records.resends import ResendProgress
 from nebula.storage import CorruptLog, NotLocal
 
 READ_BYTES, READS_PER_STEP = 256 << 10, 16
-"""The size of one read, and the reads of one partition before the others have their turn."""
+"""The size of one read, and the maximum number of reads per partition in one step."""
 MAX_OFFSETS = 1_000_000
 """The newest offsets of a partition that are counted. An ordinary topic may have the name of a dead letter topic."""
 
@@ -51,7 +51,7 @@ async def letter_topics(cluster: ClusterView, pace: Pace) -> list[Topic]:
 
 
 class LedLetters:
-    """The counts follow the logs whenever `measurement` runs."""
+    """Counts the dead letters in the partitions led here. The counts are updated whenever `measurement` runs."""
 
     def __init__(
         self,
@@ -107,7 +107,7 @@ class LedLetters:
         return {partition: (offset, metadata) for partition, offset, metadata in offsets}
 
     async def _step(self) -> bool:
-        """Bring all partitions closer to their ends. Return whether one has more letters to read."""
+        """Count more letters in every partition. Return whether any partition has unread letters."""
         pace, has_more = Pace(self._turns), False
         self._led = dict(self._still_led())
         topics = await letter_topics(self._cluster, pace)
@@ -125,14 +125,14 @@ class LedLetters:
         return has_more
 
     def _led_partitions(self, topic: Topic) -> dict[int, LedPartition]:
-        found = {}
+        partitions = {}
         for index in range(len(topic.partitions)):
             replica = self._replicas.by_name.get(tp := TopicPartition(topic.name, index))
             if replica is not None and replica.leads:
                 if tp not in self._led or self._led[tp].replica is not replica:
                     self._led[tp] = LedPartition(replica)
-                found[index] = self._led[tp]
-        return found
+                partitions[index] = self._led[tp]
+        return partitions
 
     async def _advance(self, led: LedPartition, resent: Offset, resent_groups: str) -> bool:
         """Count some of a partition's letters. Return whether more can be read."""

@@ -24,45 +24,47 @@ from nebula.records.retries import retry_topic
 
 
 class WaitingRetries:
-    """`counts` is renewed whenever `measurement` runs."""
+    """The waiting retries of each group. `counts` is updated whenever `measurement` runs."""
 
     def __init__(self, cluster: ClusterView, groups: Coordinators, lag: LagWatch, turns: Turns) -> None:
         self._cluster, self._groups, self._lag, self._turns = cluster, groups, lag, turns
         self.counts: dict[str, int | None] = {}
-        """The waiting retries of each group; None if its retry topic is unavailable. Its delayed jobs are as old as its
-        lag."""
+        """The waiting retries of each group; None if its retry topic is unavailable.
+
+        Delayed jobs are taken from the last lag measurement.
+        """
         self.measurement = Measurement(turns.clock, self._step)
 
     async def scheduled(self, group: str) -> int | None:
-        """The pending schedules of a group's retry topic; None if they are unknown. Any node can ask."""
+        """The pending schedules of a group's retry topic; None if they are unknown. Works on any node."""
         topic = self._cluster.state.topics.schedules_of(retry_topic(group))
         if topic is None:
             return 0
-        asked = self._cluster.ask_leader(topic.partitions[0].group, get_schedule_status, topic.name, 0)
+        response = self._cluster.ask_leader(topic.partitions[0].group, get_schedule_status, topic.name, 0)
         try:
-            return (await with_timeout(self._turns.clock, CALL_S, asked))["pending"]
+            return (await with_timeout(self._turns.clock, CALL_S, response))["pending"]
         except (NebulaError, TimeoutError):
             return None
 
     async def errors(self, group: str) -> list[RetryCount]:
-        """A queue's stored retries by topic and error; empty if they are unknown. Any node can ask."""
+        """A queue's stored retries by topic and error; empty if they are unknown. Works on any node."""
         topics = self._cluster.state.topics
         topic = topics.retries_of(group) and topics.schedules_of(retry_topic(group))
         if topic is None:
             return []
-        asked = self._cluster.ask_leader(topic.partitions[0].group, count_retry_errors, topic.name)
+        response = self._cluster.ask_leader(topic.partitions[0].group, count_retry_errors, topic.name)
         try:
-            return await with_timeout(self._turns.clock, CALL_S, asked)
+            return await with_timeout(self._turns.clock, CALL_S, response)
         except (NebulaError, TimeoutError):
             return []
 
     async def committed(self, group: str) -> int | None:
-        """The retries that a consumer group has committed; None if they are unknown. Any node can ask."""
+        """The retries that a consumer group has committed; None if they are unknown. Works on any node."""
         if (location := self._groups.locate(group)) is None:
             return 0
-        asked = self._cluster.ask_leader(location[1], count_committed_retries, group)
+        response = self._cluster.ask_leader(location[1], count_committed_retries, group)
         try:
-            return await with_timeout(self._turns.clock, CALL_S, asked)
+            return await with_timeout(self._turns.clock, CALL_S, response)
         except (NebulaError, TimeoutError):
             return None
 
@@ -82,7 +84,9 @@ class WaitingRetries:
         return count
 
     async def _step(self) -> bool:
-        pace, delayed, counts = Pace(self._turns), Counter[str](), dict[str, int | None]()
+        pace = Pace(self._turns)
+        delayed: Counter[str] = Counter()
+        counts: dict[str, int | None] = {}
         await self._lag.settled(MAX_WAIT_S / 2)
         async for row in pace.through(self._lag.rows(), 1):
             delayed[row.group] += row.delayed

@@ -43,7 +43,7 @@ class ClusterLetters(NamedTuple):
 
 
 class FailureCounts(NodeService):
-    """Counts this node's part, and asks the other nodes for theirs."""
+    """Counts this node's dead letters and waiting retries, and collects the counts of the other nodes."""
 
     def __init__(
         self,
@@ -64,8 +64,8 @@ class FailureCounts(NodeService):
         self.committed_retries = self._retries.committed
 
     def serve_peers(self) -> None:
-        count_dead_letters.serve(self._calls, self._letters_here)
-        count_waiting_retries.serve(self._calls, self._retries_here)
+        count_dead_letters.serve(self._calls, self._count_local_letters)
+        count_waiting_retries.serve(self._calls, self._count_local_retries)
         count_committed_retries.serve(self._calls, self._retries.committed_here)
         get_resent_offsets.serve(self._calls, self._letters.resent_offsets)
 
@@ -90,7 +90,7 @@ class FailureCounts(NodeService):
             sums[each.group, each.topic] += each.letters
         return sums
 
-    async def _letters_here(
+    async def _count_local_letters(
         self, group: str | None, max_age_s: float
     ) -> tuple[list[LetterCount], list[tuple[str, int]]]:
         is_current = await self._letters.measurement.wait(max_age_s)
@@ -101,14 +101,14 @@ class FailureCounts(NodeService):
             counts = list(self._letters.counts(group))
         return counts, [*self._letters.complete_partitions()] if is_current else []
 
-    async def _retries_here(self, max_age_s: float) -> list[tuple[str, int | None]]:
+    async def _count_local_retries(self, max_age_s: float) -> list[tuple[str, int | None]]:
         await self._retries.measurement.wait(max_age_s)
         return list(self._retries.counts.items())
 
     def _leaders(self, topics: list[Topic]) -> list[NodeName]:
-        """The nodes that lead partitions of these topics, and can count."""
-        found = {self._cluster.live_leader(each.group)[0] for topic in topics for each in topic.partitions}
-        return sorted(node for node in found if node and self._calls.is_served_by(node, count_dead_letters))
+        """The nodes that lead partitions of these topics, and whose release supports the counting calls."""
+        leaders = {self._cluster.live_leader(each.group)[0] for topic in topics for each in topic.partitions}
+        return sorted(node for node in leaders if node and self._calls.is_served_by(node, count_dead_letters))
 
     async def dead_letters(self, group: str | None, max_age_s: float) -> ClusterLetters:
         """One group's letters by topic and error, or those of all groups by topic."""

@@ -18,10 +18,16 @@ from nebula.records.resends import ResendProgress
 from nebula.records.tier_objects import AbortedRow
 
 SPAN_BYTES = 4 << 20
-"""The bytes of a log whose counts are kept together. If the first offset moves into a span, that is read again."""
+"""The size of a span: a part of a log that is counted as a unit.
+
+If the start offset moves into a span, the rest of that span is read again.
+"""
 MAX_GROUP_LENGTH = 1000
 MAX_PATTERNS, MAX_TYPES, MAX_GROUPS = 50, 100, 1000
-"""The number of keys from which a new error is counted by its type, by its group, and without a group."""
+"""Limits on the number of keys.
+
+Beyond them, a new error is counted only by its type, then only by its group, and then without a group.
+"""
 RECORDS_PER_STEP = 500
 
 
@@ -41,6 +47,7 @@ ErrorCounts = dict[ErrorKey, ErrorCount]
 
 
 def add_count(counts: ErrorCounts, key: ErrorKey, count: ErrorCount) -> None:
+    """Add `count` to the entry for `key`, and keep the newer error."""
     known = counts.get(key, count._replace(letters=0))
     newest = count if count.newest_ms >= known.newest_ms else known
     counts[key] = newest._replace(letters=known.letters + count.letters)
@@ -51,9 +58,9 @@ def count_letters(
 ) -> Job[ErrorCounts]:
     """Count the committed letters between two offsets that were not resent."""
     counts: ErrorCounts = {}
-    unrested = 0
+    records_read = 0
     for chunk in chunks:
-        for at, header in walk(chunk):
+        for position, header in walk(chunk):
             if header.is_control or (
                 header.is_transactional
                 and any(
@@ -63,13 +70,14 @@ def count_letters(
             ):
                 continue
             with suppress(InvalidBatch):  # no consumer can read it either
-                for record in read_records(chunk, at):
+                for record in read_records(chunk, position):
                     failure = failure_of(record.headers) if first <= record.offset < end else None
                     if failure is not None and not resent.was_resent(record.offset, failure, record.headers):
                         error = first_line(failure.error)
                         key = ErrorKey(failure.group[:MAX_GROUP_LENGTH], error_pattern(error))
                         add_count(counts, key, ErrorCount(1, record.timestamp, error))
-                    if (unrested := (unrested + 1) % RECORDS_PER_STEP) == 0:
+                    records_read += 1
+                    if records_read % RECORDS_PER_STEP == 0:
                         yield
     return counts
 
@@ -104,26 +112,26 @@ class LetterTally:
 
     def gaps(self, end: Offset) -> Iterator[tuple[Offset, Offset]]:
         """The ranges of offsets before `end` that are not counted yet."""
-        at = self._start
+        offset = self._start
         for span in self._spans:
-            if at < span.first:
-                yield at, span.first
-            at = span.end
-        if at < end:
-            yield at, end
+            if offset < span.first:
+                yield offset, span.first
+            offset = span.end
+        if offset < end:
+            yield offset, end
 
     def add(self, first: Offset, end: Offset, nbytes: int, counts: ErrorCounts) -> None:
         """Add the letters at the beginning of a gap."""
-        at = bisect_left(self._spans, first, key=lambda span: span.first)
-        if at and self._spans[at - 1].end == first and self._spans[at - 1].nbytes < SPAN_BYTES:
-            span = self._spans[at - 1]
+        index = bisect_left(self._spans, first, key=lambda span: span.first)
+        if index and self._spans[index - 1].end == first and self._spans[index - 1].nbytes < SPAN_BYTES:
+            span = self._spans[index - 1]
         else:
-            self._spans.insert(at, span := CountedSpan(first, end))
+            self._spans.insert(index, span := CountedSpan(first, end))
         span.end, span.nbytes = end, span.nbytes + nbytes
         for key, count in counts.items():
-            kept = self._bounded_key(key)
-            add_count(span.counts, kept, count)
-            add_count(self.totals, kept, count)
+            bounded_key = self._bounded_key(key)
+            add_count(span.counts, bounded_key, count)
+            add_count(self.totals, bounded_key, count)
 
     def _bounded_key(self, key: ErrorKey) -> ErrorKey:
         """The key, or a more general one if there are too many. Errors can quote anything."""

@@ -1,5 +1,4 @@
-"""The table of a node's conditions. Each row states its effect on all four of these, which have no conditions of their
-own:
+"""The table of fitness checks. Each row states its effect on these four, which have no conditions of their own:
 
 - readiness: an unfit node fails /readyz (`is_unfit`);
 - the handover: it moves its leaderships (`is_unfit`, `affects_all`, `stops_writes`);
@@ -75,7 +74,7 @@ class Observations(NamedTuple):
 
 
 class Storage(IntEnum):
-    """How far a quorum can count on a node's replicas."""
+    """How reliable a node's replicas are as members of a quorum."""
 
     RELIABLE = 0
     UNRELIABLE = 1
@@ -113,76 +112,87 @@ class FitnessCheck:
     so that an intermittent fault does not move leaderships in a loop."""
 
 
-def _descriptors(seen: Observations) -> str:
-    return f"{seen.node} has no file descriptors left, and rejects produce requests." if seen.lacks_descriptors else ""
+def _descriptors(observed: Observations) -> str:
+    return (
+        f"{observed.node} has no file descriptors left, and rejects produce requests."
+        if observed.lacks_descriptors
+        else ""
+    )
 
 
-def _inodes(seen: Observations) -> str:
-    return f"The file system of {seen.node} has run out of inodes." if seen.lacks_inodes else ""
+def _inodes(observed: Observations) -> str:
+    return f"The file system of {observed.node} has run out of inodes." if observed.lacks_inodes else ""
 
 
-def _disk_space(seen: Observations) -> str:
-    return f"The disk of {seen.node} is full: produce requests are rejected." if seen.is_disk_full else ""
+def _disk_space(observed: Observations) -> str:
+    return f"The disk of {observed.node} is full: produce requests are rejected." if observed.is_disk_full else ""
 
 
-def _free_space(seen: Observations) -> str:
+def _free_space(observed: Observations) -> str:
     # The node can still write to the space that it has allocated, and as root to the file system's reserved blocks.
-    return "" if seen.has_free_bytes else f"The disk of {seen.node} has no free space, so its next write may fail."
+    return (
+        "" if observed.has_free_bytes else f"The disk of {observed.node} has no free space, so its next write may fail."
+    )
 
 
-def _file_system(seen: Observations) -> str:
-    text = f"The data directory of {seen.node} is in memory (tmpfs or ramfs), so a reboot deletes its records."
-    return text if seen.is_in_memory else ""
+def _file_system(observed: Observations) -> str:
+    text = f"The data directory of {observed.node} is in memory (tmpfs or ramfs), so a reboot deletes its records."
+    return text if observed.is_in_memory else ""
 
 
-def _certificates(seen: Observations) -> str:
+def _certificates(observed: Observations) -> str:
     text = "The certificate of {} in {} has expired, so clients reject it."
-    return " ".join(text.format(seen.node, files) for files in seen.expired_certificates)
+    return " ".join(text.format(observed.node, files) for files in observed.expired_certificates)
 
 
-def _syncs(seen: Observations) -> str:
-    if seen.sync_age_s <= MAX_SYNC_AGE_S:
+def _syncs(observed: Observations) -> str:
+    if observed.sync_age_s <= MAX_SYNC_AGE_S:
         return ""
-    return f"The disk of {seen.node} hangs: an fsync has not returned within {format_duration(seen.sync_age_s)}."
+    return (
+        f"The disk of {observed.node} hangs: an fsync has not returned within {format_duration(observed.sync_age_s)}."
+    )
 
 
 def describe_slow(node: NodeName, seconds: float) -> str:
     return f"The disk of {node} is slow: its latest fsync took {seconds:.1f} s."
 
 
-def _slow_syncs(seen: Observations) -> str:
+def _slow_syncs(observed: Observations) -> str:
     # Too much load slows down all disks. If all nodes failed /readyz for it, a load balancer would cause an outage.
-    return describe_slow(seen.node, seen.slow_sync_s) if seen.slow_sync_s and seen.has_faster_peer else ""
+    return (
+        describe_slow(observed.node, observed.slow_sync_s) if observed.slow_sync_s and observed.has_faster_peer else ""
+    )
 
 
-def _reads(seen: Observations) -> str:
-    if seen.repairs <= MAX_REPAIRS:
+def _reads(observed: Observations) -> str:
+    if observed.repairs <= MAX_REPAIRS:
         return ""
-    return f"The disk of {seen.node} is failing: {format_count(seen.repairs, 'replica')} are corrupt or unreadable."
+    replicas = format_count(observed.repairs, "replica")
+    return f"The disk of {observed.node} is failing: {replicas} are corrupt or unreadable."
 
 
-def _metadata(seen: Observations) -> str:
-    if seen.metadata_lag_s <= MAX_METADATA_LAG_S:
+def _metadata(observed: Observations) -> str:
+    if observed.metadata_lag_s <= MAX_METADATA_LAG_S:
         return ""
     return (
-        f"{seen.node} has missed the controller's changes for {format_duration(seen.metadata_lag_s)}, and "
+        f"{observed.node} has missed the controller's changes for {format_duration(observed.metadata_lag_s)}, and "
         "refuses clients."
     )
 
 
-def _commits(seen: Observations) -> str:
-    if not seen.stalled:
+def _commits(observed: Observations) -> str:
+    if not observed.stalled:
         return ""
-    more = f" and {len(seen.stalled) - 1:,} more" if len(seen.stalled) > 1 else ""
-    return f"{seen.node} cannot commit the records of {seen.stalled[0]}{more}."
+    more = f" and {len(observed.stalled) - 1:,} more" if len(observed.stalled) > 1 else ""
+    return f"{observed.node} cannot commit the records of {observed.stalled[0]}{more}."
 
 
-def _links(seen: Observations) -> str:
-    if not seen.cut_from:
+def _links(observed: Observations) -> str:
+    if not observed.cut_from:
         return ""
-    how = "loses large packets" if seen.loses_large_packets else "fails"
-    peers = f"{'its peers ' if len(seen.cut_from) > 1 else ''}{join_names(list(seen.cut_from))}"
-    return f"The network between {seen.node} and {peers} {how}, although the nodes are running."
+    how = "loses large packets" if observed.loses_large_packets else "fails"
+    peers = f"{'its peers ' if len(observed.cut_from) > 1 else ''}{join_names(list(observed.cut_from))}"
+    return f"The network between {observed.node} and {peers} {how}, although the nodes are running."
 
 
 def describe_blocked(node: NodeName, ports: Sequence[int]) -> str:
@@ -192,10 +202,14 @@ def describe_blocked(node: NodeName, ports: Sequence[int]) -> str:
     )
 
 
-def _client_ports(seen: Observations) -> str:
+def _client_ports(observed: Observations) -> str:
     # A rule on several nodes may be meant to admit only clients.
     # If all failed /readyz for it, a load balancer would cause an outage.
-    return describe_blocked(seen.node, seen.blocked_ports) if seen.blocked_ports and seen.reaches_client_ports else ""
+    return (
+        describe_blocked(observed.node, observed.blocked_ports)
+        if observed.blocked_ports and observed.reaches_client_ports
+        else ""
+    )
 
 
 DESCRIPTORS = FitnessCheck(

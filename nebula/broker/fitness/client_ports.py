@@ -26,8 +26,10 @@ from nebula.model import NodeName
 from nebula.supervisor.names import machine_of
 
 BLOCKED_AFTER = 4
-"""More probes than a reload of the firewall or a burst of connections costs,
-and few enough for a handover within 10 s."""
+"""The number of consecutive failures after which a port is blocked.
+
+A reload of the firewall or a burst of connections causes fewer, and a handover still happens within 10 s.
+"""
 
 
 @dataclass
@@ -52,8 +54,10 @@ class _ProbingPeer:
     failures: dict[int, int] = field(default_factory=dict)
     """For each of this node's ports that the peer has ever reached, its failed probes since."""
     responses: int = 0
-    """The peer's responses since it was last absent.
-    Failures from before that, or before this node's restart, do not count."""
+    """The number of the peer's responses since it was last unreachable.
+
+    Failures from before that, or from before this node's restart, do not count.
+    """
     is_asked: bool = False
     """Whether a request is in flight. Requests that queue up would leave their probes no time."""
 
@@ -127,11 +131,11 @@ class ClientPorts:
         if connection is None or self._start_probe is None:
             return []
         host = plain_if_address(connection.transport.getPeer().host)
-        before = self._probed.get(name, {})
-        for probed in before.values():
+        previous = self._probed.get(name, {})
+        for probed in previous.values():
             probed.finish_probe()
         addresses = [(host, port) for interface, port in bound[:MAX_LISTENERS] if interface in (host, *UNSPECIFIED)]
-        ports = self._probed[name] = {address: before.get(address) or _ProbedPort() for address in addresses}
+        ports = self._probed[name] = {address: previous.get(address) or _ProbedPort() for address in addresses}
         for address, probed in ports.items():
             probed.probe = self._start_probe(address)
         return [(port, probed.failures) for (_host, port), probed in ports.items() if probed.failures is not None]

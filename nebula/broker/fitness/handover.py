@@ -5,8 +5,8 @@
    node leads what both ends replicate.
 2. A leadership moves only to a fitter voter that has caught up (`Members.has_caught_up`).
    If there is none, this node continues to lead.
-3. A transfer needs the heir to have every entry.
-   If the entries do not arrive, the leader steps down for the heir instead.
+3. A transfer needs the successor to have every entry.
+   If the entries do not arrive, the leader steps down for the successor instead.
 4. A preferred leader gets its leadership back only if it is at least as fit.
 5. A leadership moves, or returns, only to a voter that can be elected: it reaches a majority of the voters, and their
    disks work. While this leader still accepts writes, a failed election would end them. So then a slow disk, a link
@@ -90,7 +90,7 @@ class Handover:
         if not (self._me in fitness.unfit or fitness.cuts.get(self._me) or fitness.stalled):
             return False
         begun = 0
-        for replica in self._led():
+        for replica in self._led_replicas():
             transfer = self._transfers.get(replica.group)
             if transfer is not None and transfer.term == replica.term:
                 if now >= transfer.began + TRANSFER_S and transfer.commit == replica.commit < replica.end:
@@ -101,7 +101,7 @@ class Handover:
                 begun += 1
         return begun > 0
 
-    def _led(self) -> Iterator[Replica]:
+    def _led_replicas(self) -> Iterator[Replica]:
         """The groups led here: those that are awake, then those with traffic, then the others unless many are awake."""
         replicas = self._replicas
         idle = () if replicas.crowded else map(replicas.groups.get, replicas.leading)

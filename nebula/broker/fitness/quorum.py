@@ -1,4 +1,4 @@
-"""PartialFailures: which replicas a leader can count on. The handover and `doctor` both use it."""
+"""PartialFailures: the replicas that count towards a leader's quorum. The handover and `doctor` both use it."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ NodePair = frozenset[NodeName]
 
 
 class NodeLimits(NamedTuple):
-    """How far the other nodes can count on a node, according to the rows of the table that it fails."""
+    """The effects of a node's failed fitness checks on the other nodes."""
 
     storage: Storage = Storage.RELIABLE
     accepts_writes: bool = True
     """Whether clients can write to the partitions that it leads."""
     remedy: str = ""
+    """The advice for the operator."""
 
 
 class PartialFailures(NamedTuple):
-    """The failures of running nodes that keep replicas from counting, even if they have all records."""
+    """The failures of running nodes that exclude replicas from a quorum, even if they have all records."""
 
     unwritable: frozenset[NodeName] = frozenset()
     """The nodes whose disks are full or hung."""

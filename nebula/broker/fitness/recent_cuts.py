@@ -9,7 +9,7 @@ from nebula.broker.fitness.quorum import NodePair
 from nebula.model import NodeName
 
 HOLD_S = 10.0
-"""For how long a link that was cut must pass every probe."""
+"""How long a link that was cut must pass every probe before it counts as working."""
 
 
 class RecentCuts:
@@ -25,8 +25,11 @@ class RecentCuts:
     def tick(
         self, now: float, cuts: Collection[NodePair], unanswered: Collection[NodePair], running: Collection[NodeName]
     ) -> None:
-        """A missed probe renews the hold, because a short outage may end before it is proven.
-        A node that is down ends it."""
+        """Update the set of cut links.
+
+        A missed probe restarts a link's hold time, because a short outage may end before it is confirmed. A link is
+        dropped when one of its nodes is down.
+        """
         self._failed_at = {
             link: now if link in unanswered else failed_at
             for link, failed_at in self._failed_at.items()

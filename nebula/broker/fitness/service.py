@@ -43,11 +43,13 @@ from nebula.broker.services.service import NodeService
 from nebula.model import NodeName, Position
 from nebula.raft.leader import majority_of
 
-EVERY_S, HANDOVER_EVERY_S = 1.0, 0.1
+CHECK_INTERVAL_S, HANDOVER_INTERVAL_S = 1.0, 0.1
 """Seconds between observations, and between batches of transfers."""
-MAX_STEP_S = 1.5
-"""The most that one interval adds to a duration.
-If this process was paused, what it waits for may be unread in its buffers."""
+MAX_ELAPSED_S = 1.5
+"""The maximum time that one interval adds to a duration.
+
+If this process was paused, the awaited messages may be unread in its buffers.
+"""
 SYNCS_PER_ELECTION = 4
 """An election waits for the candidate's ballot and then for a voter's, and each is synced to two files."""
 
@@ -92,7 +94,7 @@ class NodeFitness(NodeService):
         self.failed: dict[FitnessCheck, str] = {}
         """The checks that this node fails, with their findings."""
         self._found_at: dict[FitnessCheck, float] = {}
-        self._timer = Repeated(clock, self._tick, lambda: EVERY_S)
+        self._timer = Repeated(clock, self._tick, lambda: CHECK_INTERVAL_S)
         self._observed_at = clock.seconds()
         self._sync_age_s = 0.0
         self._metadata_lag = 0, 0.0
@@ -152,7 +154,7 @@ class NodeFitness(NodeService):
 
     @property
     def limits(self) -> NodeLimits:
-        """How far the other nodes can count on this one."""
+        """The effects of this node's failed checks on the other nodes."""
         limiting = [check for check in self.failed if check.storage or check.stops_writes]
         return NodeLimits(
             max((check.storage for check in limiting), default=Storage.RELIABLE),
@@ -196,7 +198,7 @@ class NodeFitness(NodeService):
 
     def _tick(self, _late: float) -> None:
         now = self._clock.seconds()
-        elapsed, self._observed_at = min(now - self._observed_at, MAX_STEP_S), now
+        elapsed, self._observed_at = min(now - self._observed_at, MAX_ELAPSED_S), now
         self._data.tick()
         if not self._cluster.formed:
             return
@@ -206,7 +208,7 @@ class NodeFitness(NodeService):
         cuts, recent_cuts = _peers_by_node(cut_links), _peers_by_node(self._recent_cuts.links)
         self.client_ports.tick(name for name in self.links.statuses if name not in cuts.get(self._me, ()))
         stalled = self._stalled_leaders(elapsed, cuts)
-        self._judge(self._observe(elapsed, recent_cuts, stalled), now)
+        self._run_checks(self._observe(elapsed, recent_cuts, stalled), now)
         self._update_view(cuts)
         was_unfit, unfit = self._is_unfit, self._unfit_nodes()
         self._is_unfit = self._me in unfit
@@ -225,7 +227,7 @@ class NodeFitness(NodeService):
     def _hand_over(self) -> None:
         if self._cluster.caught_up and self.handover.tick():
             pending = (timer for timer in self._next_batches if timer.active())
-            self._next_batches = [*pending, self._clock.callLater(HANDOVER_EVERY_S, self._hand_over)]
+            self._next_batches = [*pending, self._clock.callLater(HANDOVER_INTERVAL_S, self._hand_over)]
 
     def _observe(self, elapsed: float, cuts: dict[NodeName, set[NodeName]], stalled: list[Replica]) -> Observations:
         self._sync_age_s = min(self._data.sync_age_s, self._sync_age_s + elapsed)
@@ -303,24 +305,26 @@ class NodeFitness(NodeService):
         overdue = [
             replica for replica, (_commit, waited_s) in self._commit_waits.items() if waited_s > MAX_COMMIT_WAIT_S
         ]
-        excused = self._unfit_nodes() | cuts.get(self._me, set()) if overdue else set()
-        return [replica for replica in overdue if self._has_fit_majority(replica, excused)]
+        known_faulty = self._unfit_nodes() | cuts.get(self._me, set()) if overdue else set()
+        return [replica for replica in overdue if self._has_fit_majority(replica, known_faulty)]
 
-    def _has_fit_majority(self, replica: Replica, excused: set[NodeName]) -> bool:
+    def _has_fit_majority(self, replica: Replica, known_faulty: set[NodeName]) -> bool:
         voters = replica.members.voters
         present = (each for each in voters if each.node == self._me or self._presence.reached(each))
-        return sum(each.node not in excused for each in present) >= majority_of(len(voters))
+        return sum(each.node not in known_faulty for each in present) >= majority_of(len(voters))
 
-    def _judge(self, seen: Observations, now: float) -> None:
-        before, self.failed = self.failed, {}
+    def _run_checks(self, observations: Observations, now: float) -> None:
+        previously_failed, self.failed = self.failed, {}
         for check in CHECKS.values():
-            if finding := check.finds(seen):
+            if finding := check.finds(observations):
                 self.failed[check], self._found_at[check] = finding, now
-            elif check in before and now < self._found_at[check] + check.hold_s:
-                self.failed[check] = before[check]
-            if check is DISK_SPACE or (check in self.failed) == (check in before):  # `Space` logs a full disk
+            elif check in previously_failed and now < self._found_at[check] + check.hold_s:
+                self.failed[check] = previously_failed[check]
+            if check is DISK_SPACE or (check in self.failed) == (
+                check in previously_failed
+            ):  # `Space` logs a full disk
                 continue
-            if check in before:
+            if check in previously_failed:
                 self.log.info("{node} passes the fitness check {check} again", node=self._me, check=check.name)
             elif check.is_unfit:
                 text = "NEB-1320 {finding} Its leaderships move only where a fitter node can be elected. {advice}"
@@ -328,11 +332,16 @@ class NodeFitness(NodeService):
             else:
                 self.log.warn("{finding} {advice}", finding=finding, advice=self._advice(check))
 
-    def _failing_nodes(self, matters: Callable[[FitnessCheck], bool]) -> set[NodeName]:
-        """The nodes that fail a check that matters. A check of a later release is assumed to."""
+    def _failing_nodes(self, is_relevant: Callable[[FitnessCheck], bool]) -> set[NodeName]:
+        """The nodes that fail a relevant check.
+
+        An unknown check, which a later release has added, counts as relevant.
+        """
         statuses = self._statuses()
         return {
-            each.node for each in statuses if any(name not in CHECKS or matters(CHECKS[name]) for name in each.unfit)
+            each.node
+            for each in statuses
+            if any(name not in CHECKS or is_relevant(CHECKS[name]) for name in each.unfit)
         }
 
     def _unfit_nodes(self) -> set[NodeName]:
@@ -346,10 +355,8 @@ class NodeFitness(NodeService):
     def _update_view(self, cuts: dict[NodeName, set[NodeName]]) -> None:
         cluster = self._cluster
         cluster.hung_disks = frozenset(self._failing_nodes(lambda check: check.storage is not Storage.RELIABLE))
-        before, cluster.behind_cut_links = (
-            cluster.behind_cut_links,
-            frozenset(filter(self.links.can_call, cuts.get(self._me, ()))),
-        )
+        before = cluster.behind_cut_links
+        cluster.behind_cut_links = frozenset(filter(self.links.can_call, cuts.get(self._me, ())))
         for name in sorted(cluster.behind_cut_links - before):
             self._on_cut(name)
         refusal = next((text for check, text in self.failed.items() if check.refuses_clients), "")

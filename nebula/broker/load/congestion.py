@@ -1,8 +1,9 @@
 """Congestion: finds the peers whose bulk connection has a queue, and lets urgent appends bypass it.
 
-Offset commits, the states of transactions and queues, and the controller's commands are small, and much waits for them.
-While a link is congested, they use its control connection. Otherwise they share the writes and syncs of other appends.
-After a switch, an append can overtake an earlier one. The follower rejects it, and the leader sends both again.
+Offset commits, the states of transactions and queues, and the controller's commands are small, and requests wait for
+them. While a link is congested, they use its control connection. Otherwise they share the writes and syncs of other
+appends. After a switch, an append can overtake an earlier one. The follower rejects it, and the leader sends both
+again.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ HOLD_S = 10.0
 
 
 class Congestion:
-    """The bulk connections of one node."""
+    """Tracks which of this node's bulk connections are congested."""
 
     def __init__(self, peers: Peers, cluster: ClusterView, replicas: Replicas) -> None:
         self._peers, self._cluster, self._replicas = peers, cluster, replicas
@@ -34,7 +35,7 @@ class Congestion:
 
     def sample(self, now: float, elapsed_s: float) -> None:
         """Measure each connection. `elapsed_s` is the time since the previous call."""
-        before, self._acknowledged = self._acknowledged, {}
+        previously_acknowledged, self._acknowledged = self._acknowledged, {}
         congested = {name: until for name, until in self._congested_until.items() if until > now}
         self.round_trip_s, self.is_link_busy = 0.0, False
         for name in self._cluster.state.nodes:
@@ -45,7 +46,7 @@ class Congestion:
                 continue
             self._acknowledged[name] = progress.acknowledged
             self.round_trip_s = max(self.round_trip_s, progress.min_rtt_s)
-            bytes_per_s = (progress.acknowledged - before.get(name, progress.acknowledged)) / elapsed_s
+            bytes_per_s = (progress.acknowledged - previously_acknowledged.get(name, progress.acknowledged)) / elapsed_s
             queued = progress.in_flight + progress.unsent - bytes_per_s * progress.min_rtt_s - LIGHT_BYTES
             self.is_link_busy |= queued > 0 and progress.in_flight > 0
             if bytes_per_s > LIGHT_BYTES and queued > bytes_per_s * MIN_QUEUE_S:

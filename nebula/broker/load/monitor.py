@@ -18,14 +18,17 @@ from nebula.broker.services.operations import AdminOperation, AdminReport, Repor
 from nebula.broker.services.service import NodeService
 
 SAMPLES, MIN_INTERVAL_S = 10, 0.8
-"""A report covers so many samples. The node ticks more often than once a second while its membership changes."""
+"""The number of samples in a report, and the minimum time between two of them.
+
+The node ticks more often than once a second while its membership changes.
+"""
 MIN_UTILIZATION = 0.5
 """A resource that is busy for a smaller share of the time is not named as the bottleneck."""
 NAMED_CLIENTS = 3
 
 
 class _Counters(NamedTuple):
-    """Values that only grow, or their growth during an interval."""
+    """Cumulative counters, or their growth during an interval."""
 
     seconds: float
     cpu_s: float
@@ -34,6 +37,8 @@ class _Counters(NamedTuple):
 
 
 class _Interval(NamedTuple):
+    """The measurements between two samples."""
+
     counters: _Counters
     granted: Counter[str]
     is_link_busy: bool
@@ -42,6 +47,8 @@ class _Interval(NamedTuple):
 
 
 class LoadMonitor(NodeService):
+    """Keeps the latest samples of a node's load, and derives its bottleneck from them."""
+
     def __init__(
         self,
         server: NodeServer,

@@ -8,7 +8,7 @@ from functools import partial
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.acls import MAX_ACLS_PER_REQUEST, parse_rule
-from nebula.broker.kafka.auth.authentication import FIRST
+from nebula.broker.kafka.auth.authentication import FIRST_USER
 from nebula.broker.kafka.auth.stored_credentials import parse_credential
 from nebula.broker.mirrors.comparison import some
 from nebula.broker.mirrors.sources import SourceClient
@@ -35,7 +35,11 @@ def copy_key(*parts: object) -> str:
 
 
 async def mark_copies(name: str, submit: Submit, added: Sequence[str] = (), removed: Sequence[str] = ()) -> None:
-    """A copy is marked before it is made, and until it is removed, so that an interrupted round leaves none behind."""
+    """Record which users, quotas or group configs the mirror `name` has copied.
+
+    A copy is marked before it is made, and unmarked after it is removed, so that an interrupted round leaves no
+    unmarked copy.
+    """
     for first in range(0, max(len(added), len(removed)), MAX_MARKS):
         part = slice(first, first + MAX_MARKS)
         await submit(MarkMirrorCopies(name, tuple(added[part]), tuple(removed[part])))
@@ -49,17 +53,17 @@ async def copy_quotas(name: str, client: SourceClient, cluster: ClusterView, sub
     except UnsupportedByBroker:
         return ["quotas are not copied, because Kafka before 2.6 cannot list them. Set them with `nebula quota set`"]
     notes = []
-    wanted = {plain_entity(tuple(sorted(quota.entity.items()))): quota.values for quota in listing}
-    keys = {copy_key("quota", entity, limit) for entity, values in wanted.items() for limit in values}
-    copied, here = cluster.state.mirrors.copies.get(name, set()), cluster.state.access.quotas.rows
+    source_quotas = {plain_entity(tuple(sorted(quota.entity.items()))): quota.values for quota in listing}
+    keys = {copy_key("quota", entity, limit) for entity, values in source_quotas.items() for limit in values}
+    copied, local_quotas = cluster.state.mirrors.copies.get(name, set()), cluster.state.access.quotas.rows
     if cluster.finalized(STANDBY):
         await mark_copies(name, submit, added=sorted(keys - copied))
-    for entity, values in wanted.items():
-        if not values.items() <= here.get(entity, {}).items():
+    for entity, values in source_quotas.items():
+        if not values.items() <= local_quotas.get(entity, {}).items():
             outcome = await cluster.submit(AlterQuotas(entity, tuple(values.items())))
             notes += [f"a quota is not copied: {outcome['error']}"] if "error" in outcome else []
     extra = 0
-    for entity, limit in [(entity, limit) for entity, values in here.items() for limit in values]:
+    for entity, limit in [(entity, limit) for entity, values in local_quotas.items() for limit in values]:
         if (key := copy_key("quota", entity, limit)) in copied and key not in keys:
             await submit(AlterQuotas(entity, ((limit, None),)))
             await mark_copies(name, submit, removed=[key])
@@ -75,7 +79,7 @@ async def copy_users(name: str, client: SourceClient, cluster: ClusterView, subm
     """Make the users that the mirror has copied equal to those of a Nebula source. Return notes on what is left out.
 
     Each cluster keeps its own first user, and the users that were created there, so that its operators are never locked
-    out. A user with the source's very credentials is an earlier copy, as after a switch back.
+    out. A user with exactly the source's credentials is an earlier copy, as after a switch back.
     """
     try:
         rows = await client.call(partial(client.core.admin.report, "credentials"))
@@ -83,25 +87,27 @@ async def copy_users(name: str, client: SourceClient, cluster: ClusterView, subm
         rows = {}
     if not isinstance(rows, list):  # Kafka has no such report
         return [] if rows is None else ["users are not copied, because the source's user lacks `alter` on the cluster"]
-    wanted: dict[str, dict[str, SetCredential]] = {}
+    source_users: dict[str, dict[str, SetCredential]] = {}
     for row in rows:
         credential = parse_credential(json.dumps(row))
-        wanted.setdefault(credential.user, {})[credential.mechanism] = credential
-    here, copied = cluster.state.access.users.credentials, cluster.state.mirrors.copies.get(name, set())
-    users = sorted({*wanted, *here} - {FIRST})
-    new = [
-        user for user in users if copy_key("user", user) not in copied and here.get(user) in (None, wanted.get(user))
+        source_users.setdefault(credential.user, {})[credential.mechanism] = credential
+    local_users, copied = cluster.state.access.users.credentials, cluster.state.mirrors.copies.get(name, set())
+    users = sorted({*source_users, *local_users} - {FIRST_USER})
+    new_users = [
+        user
+        for user in users
+        if copy_key("user", user) not in copied and local_users.get(user) in (None, source_users.get(user))
     ]
-    own = {user for user in users if copy_key("user", user) not in copied}.difference(new)
-    await mark_copies(name, submit, added=[copy_key("user", user) for user in new])
-    for user in (user for user in users if user not in own):
-        old, credentials = dict(here.get(user, {})), wanted.get(user, {})
+    local_only = {user for user in users if copy_key("user", user) not in copied}.difference(new_users)
+    await mark_copies(name, submit, added=[copy_key("user", user) for user in new_users])
+    for user in (user for user in users if user not in local_only):
+        old, credentials = dict(local_users.get(user, {})), source_users.get(user, {})
         for mechanism in sorted(old.keys() | credentials.keys()):
             if old.get(mechanism) != credentials.get(mechanism):
                 await submit(credentials.get(mechanism) or DropCredential(user, mechanism))
         await mark_copies(name, submit, removed=[] if credentials else [copy_key("user", user)])
     text = "these users have other passwords at the source, or do not exist there. Check them in `nebula user list`"
-    return [f"{text}: {some(own)}"] if own else []
+    return [f"{text}: {some(local_only)}"] if local_only else []
 
 
 async def copy_acls(name: str, client: SourceClient, cluster: ClusterView, submit: Submit) -> list[str]:
@@ -112,29 +118,29 @@ async def copy_acls(name: str, client: SourceClient, cluster: ClusterView, submi
     """
     try:
         acls = await client.call(partial(client.core.acls.listed, AclFilter()))
-    except ClientError as failed:
-        if failed.kafka_code != errors.SECURITY_DISABLED:
+    except ClientError as failure:
+        if failure.kafka_code != errors.SECURITY_DISABLED:
             raise
         return ["ACLs are not copied, because the source has no authorizer"]
     access = cluster.state.access
     notes = []
-    wanted = set()
+    source_rules = set()
     for acl in acls:
         try:
-            wanted.add(parse_rule(acl_fields(acl)))
+            source_rules.add(parse_rule(acl_fields(acl)))
         except NebulaError as error:
             notes.append(f"the ACL {' '.join(map(str, acl))} is not copied: {error}")
-    if extra := access.acls.rules - wanted - cluster.state.mirrors.acls.get(name, set()):
+    if extra := access.acls.rules - source_rules - cluster.state.mirrors.acls.get(name, set()):
         owners = ", ".join(sorted({rule.principal.removeprefix("User:") for rule in extra}))
         text = f"this cluster keeps {format_count(len(extra), 'ACL')} that the source does not have"
         notes.append(f"{text}. Check these users in `nebula acl list`: {owners}")
     # A denial is added before, and removed after, the permissions that it restricts.
-    added = sorted(wanted - access.acls.rules, key=lambda rule: rule.allow)
-    removed = sorted(cluster.state.mirrors.acls.get(name, set()) - wanted, key=lambda rule: not rule.allow)
+    added = sorted(source_rules - access.acls.rules, key=lambda rule: rule.allow)
+    removed = sorted(cluster.state.mirrors.acls.get(name, set()) - source_rules, key=lambda rule: not rule.allow)
     for first in range(0, max(len(added), len(removed)), MAX_ACLS_PER_REQUEST):
         part = slice(first, first + MAX_ACLS_PER_REQUEST)
         await submit(CopyMirrorAcls(name, tuple(added[part]), tuple(removed[part])))
-    named = {rule.principal.removeprefix("User:") for rule in wanted if rule.principal.startswith("User:")}
+    named = {rule.principal.removeprefix("User:") for rule in source_rules if rule.principal.startswith("User:")}
     if users := named - access.users.credentials.keys() - {"*"}:
         text = "passwords are not copied. Create those users that need one with `nebula user add`"
         notes.insert(0, f"{text}: {', '.join(sorted(users))}")

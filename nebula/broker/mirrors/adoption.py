@@ -27,8 +27,8 @@ async def check_adoptable(
 
     :param compare_all: returns the result of a `RecordComparison`. A compacted topic needs it, because its last
         records do not show whether it has missed a tombstone.
-    :raises Diverged: the source does not. :raises NebulaError: that cannot be found out now, or adoption would delete
-        records.
+    :raises Diverged: the source does not continue it.
+    :raises NebulaError: the check is not possible now, or adoption would delete records.
     """
     tp = replica.tp
     assert tp is not None
@@ -57,8 +57,10 @@ async def check_adoptable(
 
 
 async def _check_start(replica: Replica, topic: Topic, source_start: Offset, now_ms: int) -> None:
-    """:raises MirrorRefused: following the source's log start would delete records that the topic's own retention
-    keeps."""
+    """Check that following the source's log start deletes no record that the topic's own retention keeps.
+
+    :raises MirrorRefused: it would delete such records.
+    """
     configs = topic.configs
     deletes = "delete" in effective_config(configs, "cleanup.policy")
     is_limited = (

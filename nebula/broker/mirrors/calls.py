@@ -16,7 +16,7 @@ from nebula.model import GroupID, NotLeading, Offset, Term
 from nebula.storage import CorruptLog, NotLocal
 
 COMPARISON_ERRORS = MirrorRefused, NotLeading, ClientError, CorruptLog, NotLocal
-"""The errors of a call that reads a log here and at the source."""
+"""The errors of a call that reads both the local log and the source's."""
 
 
 @peer_call("mirror_probe", READ_ONLY, MirrorRefused, since=MIRRORS, timeout_s=7.0)

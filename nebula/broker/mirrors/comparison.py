@@ -45,20 +45,20 @@ class Obstacle(NamedTuple):
         return self.kind in accepted or f"{self.kind}:{self.subject}" in accepted
 
 
-def checked_acceptance(given: object) -> list[str]:
+def checked_acceptance(values: object) -> list[str]:
     """The values of --accept: KIND, or KIND:NAME for one topic or group. :raises MirrorRefused: one is neither."""
-    if not isinstance(given, list) or len(given) > MAX_ACCEPTED:
+    if not isinstance(values, list) or len(values) > MAX_ACCEPTED:
         raise MirrorRefused(f"--accept takes a list of at most {MAX_ACCEPTED} values")
-    for each in map(str, given):
+    for each in map(str, values):
         if each.partition(":")[0] not in ACCEPTABLE:
             raise MirrorRefused(
                 f"--accept {each[:80]!r} is not KIND or KIND:NAME. The kinds are {join_names(ACCEPTABLE)}"
             )
-    return list(map(str, given))
+    return list(map(str, values))
 
 
 def some(names: Iterable[object]) -> str:
-    """The first few of a list that may be long."""
+    """Join names for a message, and abbreviate a long list."""
     texts = sorted(set(map(str, names)))
     return join_names(
         texts if len(texts) <= MAX_NAMES else [*texts[: MAX_NAMES - 1], f"{len(texts) - MAX_NAMES + 1:,} more"]
@@ -73,7 +73,7 @@ def limited(lines: list[str], noun: str) -> list[str]:
 
 @dataclass(slots=True)
 class Comparison:
-    """The parts of a round add their findings to it."""
+    """The result of one round. Each part of the round adds its findings."""
 
     began_at: float
     is_complete: bool
@@ -100,11 +100,11 @@ class Comparison:
 
     def blocking_details(self, accepted: Collection[str] = ()) -> list[ObstacleStatus]:
         """The obstacles that are not accepted, each with its line of text and its kind."""
-        return _lines(each for each in self.obstacles if not each.is_among(accepted))
+        return _group_into_lines(each for each in self.obstacles if not each.is_among(accepted))
 
     def report(self, accepted: Collection[str]) -> list[str]:
         """The lines that say what was compared, accepted and left out."""
-        accepted_lines = _lines(each for each in self.obstacles if each.is_among(accepted))
+        accepted_lines = _group_into_lines(each for each in self.obstacles if each.is_among(accepted))
         return [
             *(f"compared: {line}" for line in self.compared),
             *(f"accepted: {line['text']}" for line in accepted_lines),
@@ -112,7 +112,7 @@ class Comparison:
         ]
 
 
-def _lines(obstacles: Iterable[Obstacle]) -> list[ObstacleStatus]:
+def _group_into_lines(obstacles: Iterable[Obstacle]) -> list[ObstacleStatus]:
     details: dict[tuple[str, str], list[str]] = {}
     for each in obstacles:
         details.setdefault((each.kind, each.text), []).extend([each.detail] if each.detail else [])
@@ -142,7 +142,7 @@ def obstacle_details(status: Mapping[str, Any]) -> list[ObstacleStatus]:
 
 
 STILL_S = 5.0
-"""How long the source's ends and offsets must stand still before a planned promotion."""
+"""How long the source's end offsets and committed offsets must be unchanged before a planned promotion."""
 
 
 class Stillness:
@@ -152,21 +152,21 @@ class Stillness:
         self._kind = kind
         self._text = text
         self._seen: dict[str, tuple[Hashable, float, bool]] = {}
-        """For each name: its value, since when that is known, and whether it had another before."""
+        """For each name: its value, the time at which that was first seen, and whether the value has ever changed."""
 
-    def observe(self, values: dict[str, Hashable], now: float, found: Comparison) -> None:
-        """Take the values that were read between the beginning of `found` and `now`."""
+    def observe(self, values: dict[str, Hashable], now: float, comparison: Comparison) -> None:
+        """Record the values that were read since the comparison began, and add an obstacle for each recent change."""
         before, self._seen = self._seen, {}
         for name, value in values.items():
-            seen = before.get(name)
-            _value, since, has_moved = self._seen[name] = (
-                seen if seen and seen[0] == value else (value, now, bool(seen))
-            )
-            if found.began_at - since >= STILL_S:
+            earlier = before.get(name)
+            is_unchanged = earlier is not None and earlier[0] == value
+            self._seen[name] = before[name] if is_unchanged else (value, now, earlier is not None)
+            _value, since, has_moved = self._seen[name]
+            if comparison.began_at - since >= STILL_S:
                 continue
             if has_moved:
-                found.add(self._kind, f"{self._text} in the last {format_count(round(STILL_S), 'second')}", name)
+                comparison.add(self._kind, f"{self._text} in the last {format_count(round(STILL_S), 'second')}", name)
             else:
-                found.add(
+                comparison.add(
                     "checking", f"the source has been watched for less than {format_count(round(STILL_S), 'second')}"
                 )

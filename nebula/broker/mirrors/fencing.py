@@ -1,4 +1,7 @@
-"""Closes the topics of a Nebula source to producers and to its own schedules, for `nebula mirror promote --fence`."""
+"""Fences the topics of a Nebula source, for `nebula mirror promote --fence`.
+
+A fenced topic rejects producers and scheduled deliveries.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ async def set_fence(
 ) -> None:
     """Fence these topics at the source, or open them again. A fence that another cluster or an operator has set stays.
 
-    :raises MirrorRefused: that has failed for some.
+    :raises MirrorRefused: the change has failed for some topics.
     """
     try:
         await client.refresh([])
@@ -29,7 +32,7 @@ async def set_fence(
     change = {FENCED: "true" if is_fenced else None, FENCED_BY: own_id if is_fenced else None}
 
     async def apply(topic: str) -> None:
-        configs = await _configs(client, topic)
+        configs = await _read_configs(client, topic)
         if configs.get(FENCED) != "true" or configs.get(FENCED_BY) == own_id:
             await client.call(partial(client.core.admin.alter_configs, topic, change))
 
@@ -38,18 +41,18 @@ async def set_fence(
     # A source that does not know the config has no fence to remove.
     harmless = NoSuchTopic if is_fenced else (NoSuchTopic, InvalidConfig)
     if errors := {topic: error for topic, error in errors.items() if not isinstance(error, harmless)}:
-        first = next(iter(errors.values()))
-        if isinstance(first, InvalidConfig):
+        first_error = next(iter(errors.values()))
+        if isinstance(first_error, InvalidConfig):
             raise MirrorRefused("only a Nebula source at cluster level 7 can be fenced. Deny writes there with an ACL")
-        raise MirrorRefused(f"the source has not changed {some(errors)} ({describe_error(first)})")
+        raise MirrorRefused(f"the source has not changed {some(errors)} ({describe_error(first_error)})")
 
 
 async def unfenced_topics(client: SourceClient, topics: Sequence[str]) -> list[str]:
     """Return the source's topics that have no fence, or whose configs cannot be read."""
-    outcomes = await concurrently([partial(_configs, client, topic) for topic in topics])
+    outcomes = await concurrently([partial(_read_configs, client, topic) for topic in topics])
     rows = zip(topics, outcomes, strict=True)
     return [topic for topic, configs in rows if isinstance(configs, Exception) or configs.get(FENCED) != "true"]
 
 
-async def _configs(client: SourceClient, topic: str) -> dict[str, str | None]:
+async def _read_configs(client: SourceClient, topic: str) -> dict[str, str | None]:
     return {name: each.value for name, each in (await client.call(partial(client.core.admin.configs, topic))).items()}

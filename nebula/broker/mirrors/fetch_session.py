@@ -17,16 +17,17 @@ from nebula.wire import bodies, errors
 MIN_FETCH_BYTES, FIRST_FETCH_BYTES, MAX_FETCH_BYTES = 16 << 10, 1 << 20, 16 << 20
 """The size of a response adapts to the link and to the source's quota. Its first batch is sent even if it is larger."""
 MIN_PARTITION_BYTES = 1 << 20
-"""Partitions with a backlog share a response, down to this size.
-So a turn of all of them takes as long as for Kafka's consumer."""
-QUICK_S, SLOW_S = 1.5, 5.0
-"""The size doubles after a full response that took less than the first,
-and halves after one that took more than the second."""
+"""The smallest share of a response for a partition with a backlog.
+
+With it, one pass over all partitions takes as long as in Kafka's consumer.
+"""
+FAST_RESPONSE_S, SLOW_RESPONSE_S = 1.5, 5.0
+"""The response size doubles after a fast, full response, and halves after a slow one."""
 MAX_TIMEOUT_S = 600.0
 """The timeout doubles whenever it expires, because one large batch can take long on a slow link."""
-BY_ID = 13
+FIRST_VERSION_WITH_TOPIC_IDS = 13
 """The first version of Fetch with topic ids. With them, a re-created topic can never be taken for the old one."""
-LEADER_ONLY = 10
+LAST_LEADER_ONLY_VERSION = 10
 """The last version of Fetch whose clients are never redirected to a follower (KIP-392)."""
 SESSION_ERRORS = (
     errors.FETCH_SESSION_ID_NOT_FOUND,
@@ -48,7 +49,10 @@ FetchedRows = dict[TopicPartition, Any]
 
 
 class FetchSession:
-    """One request is in flight at a time. A broker that grants no session gets all partitions in every request."""
+    """A fetch session with one broker, with one request in flight at a time.
+
+    If the broker grants no session, every request lists all partitions.
+    """
 
     def __init__(self, client: SourceClient, broker: int) -> None:
         self._client = client
@@ -79,7 +83,7 @@ class FetchSession:
         self, wanted: Mapping[TopicPartition, WantedPartition], wait_ms: int, _deadline: float
     ) -> FetchedRows | None:
         """Fetch in the order of `wanted`. Partitions without a row have not changed.
-        None means that the response says nothing.
+        None means that the response was throttled, or that the session has ended.
 
         :raises ClientError: the request failed, or the connection has ended since the last one.
         """
@@ -88,7 +92,9 @@ class FetchSession:
         try:
             connection = self._connected()
             by_id = all(each.topic_id for each in wanted.values())
-            version = LEADER_ONLY if self._redirects else BY_ID if by_id else HIGHEST[FETCH]
+            version = FIRST_VERSION_WITH_TOPIC_IDS if by_id else HIGHEST[FETCH]
+            if self._redirects:
+                version = LAST_LEADER_ONLY_VERSION
             if version != self._version:
                 self._version = version
                 self._restart()
@@ -104,9 +110,11 @@ class FetchSession:
         size = sum(len(row["records"] or b"") for row in rows.values()) if rows else 0
         is_throttled = bool(body.get("throttle_time_ms")) and not rows
         self.throttled = self.throttled + 1 if is_throttled else 0
-        if is_throttled or loop.now - began > SLOW_S:  # an older Kafka never sends a response that exceeds the quota
+        if (
+            is_throttled or loop.now - began > SLOW_RESPONSE_S
+        ):  # an older Kafka never sends a response that exceeds the quota
             self._resize(1 / 2)
-        elif loop.now - began < QUICK_S and size >= self.max_bytes // 2:
+        elif loop.now - began < FAST_RESPONSE_S and size >= self.max_bytes // 2:
             self._resize(2)
             self._timeout_s = self._client.cluster.settings.request_timeout
         return None if is_throttled else rows
@@ -130,8 +138,12 @@ class FetchSession:
         forgotten = sorted((tp, each) for tp, each in sent.items() if tp not in wanted)
         share = max(MIN_PARTITION_BYTES, MAX_FETCH_BYTES // max(1, sum(each.is_behind for each in wanted.values())))
         topics: list[bodies.FetchRequestTopics] = [
-            {"topic": name, "topic_id": topic_id, "partitions": [_partition(tp, each, share) for tp, each in run]}
-            for (name, topic_id), run in _runs(changed)
+            {
+                "topic": name,
+                "topic_id": topic_id,
+                "partitions": [_request_partition(tp, each, share) for tp, each in run],
+            }
+            for (name, topic_id), run in _consecutive_by_topic(changed)
         ]
         return {
             "max_wait_ms": wait_ms,
@@ -144,7 +156,7 @@ class FetchSession:
             "topics": topics,
             "forgotten_topics_data": [
                 {"topic": name, "topic_id": topic_id, "partitions": [tp.partition for tp, _each in run]}
-                for (name, topic_id), run in _runs(forgotten)
+                for (name, topic_id), run in _consecutive_by_topic(forgotten)
             ],
         }
 
@@ -172,7 +184,7 @@ class FetchSession:
         return rows
 
 
-def _partition(tp: TopicPartition, wanted: WantedPartition, max_bytes: int) -> bodies.FetchRequestPartitions:
+def _request_partition(tp: TopicPartition, wanted: WantedPartition, max_bytes: int) -> bodies.FetchRequestPartitions:
     return {
         "partition": tp.partition,
         "current_leader_epoch": wanted.leader_epoch,
@@ -181,9 +193,11 @@ def _partition(tp: TopicPartition, wanted: WantedPartition, max_bytes: int) -> b
     }
 
 
-def _runs(
+def _consecutive_by_topic(
     partitions: list[tuple[TopicPartition, WantedPartition]],
 ) -> Iterable[tuple[tuple[str, bytes], Iterable[tuple[TopicPartition, WantedPartition]]]]:
-    """Neighbors of the same topic.
-    A topic may appear several times in a request, which keeps the order of all partitions."""
+    """Group adjacent partitions by topic.
+
+    A topic may appear several times in a request, which preserves the order of the partitions.
+    """
     return groupby(partitions, lambda pair: (pair[0].topic, pair[1].topic_id))

@@ -40,7 +40,7 @@ from nebula.wire import errors
 
 MAX_WAIT_MS = 500
 LOGS_PER_COMMAND = 500
-SILENT_S = 15.0
+CONTACT_TIMEOUT_S = 15.0
 """The time without a response after which the lag is unknown."""
 THROTTLED_RESPONSES = 5
 """The number of consecutive responses that a quota must have emptied before the status reports it."""
@@ -50,7 +50,10 @@ Fewer, larger fetches take less CPU time, and each costs some for every partitio
 COMMIT_WAIT_S = 0.5
 """How long a loop waits for commits. A partition that takes longer is left out of the next fetch."""
 ASSIGN_S, ASSIGN_PER_PARTITION_S, MAX_ASSIGN_S = 0.2, 0.0005, 1.0
-"""The interval at which changes of leaders are looked for. Each look takes some CPU time for every partition."""
+"""The interval between checks for leader changes.
+
+It grows with the number of partitions, because each costs CPU time.
+"""
 COMPARISON_S = 30.0
 """How long a partition waits for a comparison of all its records. After that, a possible loss is reported."""
 METADATA_S, URGENT_METADATA_S = 5.0, 0.5
@@ -61,7 +64,7 @@ RECREATED = "the topic was deleted and created again at the source"
 
 @dataclass(slots=True, eq=False)
 class FetchedCopy:
-    """A partition's place in the fetch loops."""
+    """The fetch state of one mirrored partition."""
 
     copy: PartitionCopy
     broker: int = -1
@@ -78,11 +81,11 @@ class FetchedCopy:
     stable_end: Offset = 0
     """The source's last stable offset."""
     in_flight: bool = False
-    heard_at: float = 0.0
-    """When a response last said where the source's log ends."""
+    responded_at: float = 0.0
+    """The time of the last response that covered this partition."""
 
     def is_in_contact(self, now: float) -> bool:
-        return now - self.heard_at < SILENT_S
+        return now - self.responded_at < CONTACT_TIMEOUT_S
 
     @property
     def is_behind(self) -> bool:
@@ -124,7 +127,7 @@ class MirrorFetcher:
         self._refresh_failures = 0
         self._comparing = DeferredLock()
         self._client.repeat(self._assign)
-        self._client.repeat(self._claim)
+        self._client.repeat(self._claim_logs)
 
     def logs(self) -> list[list[Any]]:
         """The topic, the number and the `LocalLog` of each partition."""
@@ -153,7 +156,7 @@ class MirrorFetcher:
             self._client.repeat(partial(self._fetch_from, broker, FetchSession(self._client, broker)))
         return max(ASSIGN_S, min(MAX_ASSIGN_S, ASSIGN_PER_PARTITION_S * len(current)))
 
-    async def _claim(self) -> float:
+    async def _claim_logs(self) -> float:
         """Get the source's epochs of the partitions that this node has begun to lead.
         Its own copy of the state may be behind."""
         waiting = {group: each for group, each in self.partitions.items() if each.copy.log is None}
@@ -183,24 +186,24 @@ class MirrorFetcher:
                 self._route(each)
         self._refreshed_at = self._clock.seconds()
 
-    def _route(self, each: FetchedCopy) -> None:
+    def _route(self, fetched: FetchedCopy) -> None:
         """Find a partition's leader at the source."""
-        tp = each.copy.tp
-        known = self._metadata.topics.get(tp.topic)
-        each.broker = -1
-        each.stopped = ""
-        if known is None or known.error == errors.UNKNOWN_TOPIC_OR_PARTITION:
-            each.stopped = DELETED
-        elif known.error:
-            each.error = describe_error(from_kafka(known.error, f"describing topic {tp.topic}"))
-        elif not is_same_topic(each.copy.topic.own, known.id):
-            each.stopped = RECREATED
+        tp = fetched.copy.tp
+        source_topic = self._metadata.topics.get(tp.topic)
+        fetched.broker = -1
+        fetched.stopped = ""
+        if source_topic is None or source_topic.error == errors.UNKNOWN_TOPIC_OR_PARTITION:
+            fetched.stopped = DELETED
+        elif source_topic.error:
+            fetched.error = describe_error(from_kafka(source_topic.error, f"describing topic {tp.topic}"))
+        elif not is_same_topic(fetched.copy.topic.own, source_topic.id):
+            fetched.stopped = RECREATED
         elif self._metadata.leader(tp) < 0:
-            each.error = "the partition has no leader at the source"
+            fetched.error = "the partition has no leader at the source"
         else:
-            each.broker = self._metadata.leader(tp)
-            each.epoch = self._metadata.term(tp)
-            each.topic_id = known.id if any(known.id) else b""
+            fetched.broker = self._metadata.leader(tp)
+            fetched.epoch = self._metadata.term(tp)
+            fetched.topic_id = source_topic.id if any(source_topic.id) else b""
 
     async def _fetch_from(self, broker: int, session: FetchSession) -> float | None:
         """Run one fetch. Return the seconds until the next one, or None if the broker leads no partition any more."""
@@ -241,13 +244,13 @@ class MirrorFetcher:
             if pace.spend(5 if each.copy.is_verified else 200):
                 await pace.rest()
 
-    def _prepare(self, each: FetchedCopy) -> bool:
-        if each.in_flight or each.retry_at > self._clock.seconds() or each.copy.losses.diverged:
+    def _prepare(self, fetched: FetchedCopy) -> bool:
+        if fetched.in_flight or fetched.retry_at > self._clock.seconds() or fetched.copy.losses.diverged:
             return False
         try:
-            return each.copy.is_current and each.copy.prepare((each.broker, each.epoch))
+            return fetched.copy.is_current and fetched.copy.prepare((fetched.broker, fetched.epoch))
         except NebulaError as error:
-            self._fail(each, error)
+            self._fail(fetched, error)
             return False
 
     async def _check_epochs(self, broker: int, due: list[FetchedCopy]) -> list[FetchedCopy]:
@@ -257,13 +260,13 @@ class MirrorFetcher:
             return due
         wanted = {tp: (each.epoch, each.copy.unchecked_epoch) for tp, each in unchecked.items()}
         for tp, found in (await epoch_ends(self._client, broker, wanted)).items():
-            await self._guarded(unchecked[tp], self._check_epoch(unchecked[tp], found))
+            await self._run_isolated(unchecked[tp], self._check_epoch(unchecked[tp], found))
         return [each for each in due if each.copy.unchecked_epoch == NO_EPOCH]
 
-    async def _check_epoch(self, each: FetchedCopy, found: EpochEnd | ClientError) -> None:
-        if isinstance(found, ClientError):
-            raise found
-        each.copy.check_epoch(found)
+    async def _check_epoch(self, fetched: FetchedCopy, epoch_end: EpochEnd | ClientError) -> None:
+        if isinstance(epoch_end, ClientError):
+            raise epoch_end
+        fetched.copy.check_epoch(epoch_end)
 
     async def _fetch(self, session: FetchSession, due: list[FetchedCopy]) -> FetchedRows | None:
         """Send a Fetch request. The leader epochs make the source refuse it after a leader change."""
@@ -282,47 +285,47 @@ class MirrorFetcher:
         """Compare and append a response's batches. Return the partitions that have advanced."""
         pace = Pace(self._turns)
         now = self._clock.seconds()
-        outside = {}
+        out_of_range = {}
         positions = {}
         for each in due:
             row = rows.get(each.copy.tp)
-            each.heard_at = now
+            each.responded_at = now
             if row is None:
                 if each.copy.has_row:
                     each.error = ""
                     each.copy.follow_source()
             elif row["error_code"] == errors.OFFSET_OUT_OF_RANGE:
-                outside[each.copy.tp] = each
+                out_of_range[each.copy.tp] = each
             else:
                 positions[each] = each.copy.position
-                await self._guarded(each, self._read(each, row, pace))
+                await self._run_isolated(each, self._read(each, row, pace))
                 if each.copy.is_ahead and not row["records"]:
-                    outside[each.copy.tp] = each
+                    out_of_range[each.copy.tp] = each
             if pace.spend(2 if row is None else 10):
                 await pace.rest()
-        if outside:
-            epochs = {tp: each.epoch for tp, each in outside.items()}
+        if out_of_range:
+            epochs = {tp: each.epoch for tp, each in out_of_range.items()}
             for tp, found in (await source_ranges(self._client, broker, epochs)).items():
-                await self._guarded(outside[tp], self._adjust(outside[tp], found))
+                await self._run_isolated(out_of_range[tp], self._adjust(out_of_range[tp], found))
         await self._store_logs([each for each in due if each.copy.next_log is not None])
         served = []
         producer = InternalProducer(self._budget, f"the mirror {self._name}")
         for each, before in positions.items():
-            await self._guarded(each, each.copy.append(pace, producer))
+            await self._run_isolated(each, each.copy.append(pace, producer))
             if each.copy.has_row and each.copy.position > before:
                 each.served_at = self._clock.seconds()
                 served.append(each)
         return served
 
-    async def _read(self, each: FetchedCopy, row: dict[str, Any], pace: Pace) -> None:
+    async def _read(self, fetched: FetchedCopy, row: dict[str, Any], pace: Pace) -> None:
         if row["error_code"]:
-            raise self._client.refusal(each.copy.tp, row["error_code"])
-        await each.copy.read(row, pace)
-        each.stable_end = row["last_stable_offset"]
-        each.error = ""
-        each.failures = 0
-        if each.copy.needs_comparison:
-            self._client.repeat(lambda: self._guarded(each, self._compare_logs(each.copy)))
+            raise self._client.refusal(fetched.copy.tp, row["error_code"])
+        await fetched.copy.read(row, pace)
+        fetched.stable_end = row["last_stable_offset"]
+        fetched.error = ""
+        fetched.failures = 0
+        if fetched.copy.needs_comparison:
+            self._client.repeat(lambda: self._run_isolated(fetched, self._compare_logs(fetched.copy)))
 
     async def _compare_logs(self, copy: PartitionCopy) -> None:
         """Compare all records of a partition, while the others go on. :raises Diverged: two of them differ."""
@@ -346,55 +349,55 @@ class MirrorFetcher:
     async def _store_logs(self, changed: list[FetchedCopy]) -> None:
         """Commit each partition's `next_log`. A partition for which that fails appends nothing."""
         for first in range(0, len(changed), LOGS_PER_COMMAND):
-            some = {each.copy.replica.group: each for each in changed[first : first + LOGS_PER_COMMAND]}
+            chunk = {each.copy.replica.group: each for each in changed[first : first + LOGS_PER_COMMAND]}
             logs = tuple(
-                (group, log) for group, each in some.items() if each.copy.stores_log and (log := each.copy.next_log)
+                (group, log) for group, each in chunk.items() if each.copy.stores_log and (log := each.copy.next_log)
             )
             try:
                 fenced = result_or_raise(await self._cluster.submit(SetMirroredLogs(logs)))["fenced"] if logs else []
             except NebulaError as error:
-                for each in some.values():
+                for each in chunk.values():
                     self._fail(each, error)
                     each.copy.log = None  # the command may have been applied
                 continue
-            for group, each in some.items():
+            for group, each in chunk.items():
                 each.copy.log, each.copy.next_log = each.copy.next_log, None
                 if group in fenced:
                     self._fail(each, NotLeading(f"the leader of {each.copy.tp} has changed"))
                     each.copy.log = None
 
-    async def _adjust(self, each: FetchedCopy, found: tuple[Offset, Offset] | ClientError) -> None:
-        if isinstance(found, ClientError):
-            raise found
-        skipped = await each.copy.adjust(*found)
+    async def _adjust(self, fetched: FetchedCopy, source_range: tuple[Offset, Offset] | ClientError) -> None:
+        if isinstance(source_range, ClientError):
+            raise source_range
+        skipped = await fetched.copy.adjust(*source_range)
         if skipped:
             text = "{place}: {count} offsets expired at the source of mirror {name} before they were copied"
-            self.log.error(text, place=str(each.copy.tp), count=skipped, name=self._name)
-            self._on_skipped(each.copy.tp.topic, skipped)
+            self.log.error(text, place=str(fetched.copy.tp), count=skipped, name=self._name)
+            self._on_skipped(fetched.copy.tp.topic, skipped)
 
-    async def _guarded(self, each: FetchedCopy, work: Awaitable[None]) -> None:
+    async def _run_isolated(self, fetched: FetchedCopy, work: Awaitable[None]) -> None:
         """Await one partition's work. Its errors do not affect the other partitions."""
         try:
             try:
                 await work
             except Diverged as diverged:
-                each.copy.reset()
-                await each.copy.report(diverged=str(diverged))
+                fetched.copy.reset()
+                await fetched.copy.report(diverged=str(diverged))
                 text = "{place} of mirror {name} is stopped: {why}"
-                self.log.error(text, place=str(each.copy.tp), name=self._name, why=str(diverged))
+                self.log.error(text, place=str(fetched.copy.tp), name=self._name, why=str(diverged))
         except NebulaError as error:
-            self._fail(each, error)
+            self._fail(fetched, error)
         except Exception:
-            each.copy.reset()  # the position may be beyond the log's end
+            fetched.copy.reset()  # the position may be beyond the log's end
             raise
 
-    def _fail(self, each: FetchedCopy, error: NebulaError) -> None:
-        each.copy.reset()
-        each.error = describe_error(error)
-        each.retry_at = self._clock.seconds() + min(MAX_RETRY_S, FIRST_RETRY_S * 2**each.failures)
-        each.failures = min(each.failures + 1, 10)
+    def _fail(self, fetched: FetchedCopy, error: NebulaError) -> None:
+        fetched.copy.reset()
+        fetched.error = describe_error(error)
+        fetched.retry_at = self._clock.seconds() + min(MAX_RETRY_S, FIRST_RETRY_S * 2**fetched.failures)
+        fetched.failures = min(fetched.failures + 1, 10)
         if isinstance(error, ClientError):
-            each.broker = -1
+            fetched.broker = -1
 
     async def _wait_for_commits(self, due: list[FetchedCopy]) -> None:
         until = self._clock.seconds() + COMMIT_WAIT_S

@@ -92,7 +92,7 @@ class GroupCopy:
         """The groups that the latest copy has left at the mirror's end, before their offsets at the source."""
         self._stillness = Stillness("commits", "groups have committed offsets at the source")
 
-    async def copy(self, ends: Mapping[TopicPartition, Offset], taken_over: set[str], found: Comparison) -> None:
+    async def copy(self, ends: Mapping[TopicPartition, Offset], taken_over: set[str], comparison: Comparison) -> None:
         """Copy and compare the offsets in the partitions of `ends`, which has each one's end here, or `NOT_COPYING`.
 
         :param taken_over: the topics that the source has promoted from a mirror of this cluster.
@@ -103,7 +103,7 @@ class GroupCopy:
             raise NotLeading("the controller of this cluster has changed")
         before = self._offsets
         self._capped = []
-        failed = await self._read(ends, found)
+        failed = await self._read(ends, comparison)
         rows = {
             name: [SourceOffset(*tp, *each, ends[tp], tp.topic in taken_over) for tp, each in offsets.items()]
             for name, offsets in self._offsets.items()
@@ -113,9 +113,11 @@ class GroupCopy:
         total = f"{format_count(count, 'offset')} of {format_count(len(rows), 'group')}"
         if not self._cluster.finalized(CHECKED_MIRRORS):
             await concurrently(
-                [partial(self._commit, name, each, before.get(name, {}), found) for name, each in rows.items()]
+                [partial(self._commit, name, each, before.get(name, {}), comparison) for name, each in rows.items()]
             )
-            found.notes.append(f"{total} are copied, but are compared only from cluster level {CHECKED_MIRRORS} on")
+            comparison.notes.append(
+                f"{total} are copied, but are compared only from cluster level {CHECKED_MIRRORS} on"
+            )
             return
         moved = []
         for name, outcome, example in [*await self._apply(rows, failed, term), *await self._apply_queues(ends, term)]:
@@ -124,88 +126,88 @@ class GroupCopy:
             elif outcome == "capped":
                 self._capped.append(name)
             else:
-                found.add(*OBSTACLES[outcome], name, f"{name} ({example})")
+                comparison.add(*OBSTACLES[outcome], name, f"{name} ({example})")
         if moved:
-            found.notes.append(f"groups have committed here, and keep their offsets: {some(moved)}")
-        found.compared.append(total)
+            comparison.notes.append(f"groups have committed here, and keep their offsets: {some(moved)}")
+        comparison.compared.append(total)
         if self._queues:
-            found.compared.append(f"the positions of {format_count(len(self._queues), 'share group')}")
+            comparison.compared.append(f"the positions of {format_count(len(self._queues), 'share group')}")
 
-    def compare_ends(self, source_ends: Mapping[TopicPartition, Offset], found: Comparison) -> None:
+    def compare_ends(self, source_ends: Mapping[TopicPartition, Offset], comparison: Comparison) -> None:
         """Find the offsets beyond the source's own ends, which no mirror ever reaches.
         The ends must be newer than the offsets."""
         capped = set(self._capped)
         for name, offsets in self._offsets.items():
             if beyond := [tp for tp, each in offsets.items() if each.offset > source_ends.get(tp, each.offset)]:
                 detail = f"{name} ({beyond[0]}: {offsets[beyond[0]].offset:,})"
-                found.add("offsets", "groups are beyond the end of a partition at the source", name, detail)
+                comparison.add("offsets", "groups are beyond the end of a partition at the source", name, detail)
             elif name in capped:
-                found.add("lag", WAITING, name)
+                comparison.add("lag", WAITING, name)
         for name in capped.intersection(self._queues):
-            found.add("lag", WAITING, name)
+            comparison.add("lag", WAITING, name)
 
-    async def _read(self, ends: Mapping[TopicPartition, Offset], found: Comparison) -> set[str]:
+    async def _read(self, ends: Mapping[TopicPartition, Offset], comparison: Comparison) -> set[str]:
         """Read the offsets of all matching groups, and find the active ones.
         Return the groups that could not be read."""
         listing = await self._client.call(self._client.core.groups.of_all_coordinators)
-        self._check_listing(found)
+        self._check_listing(comparison)
         matching = [group for group in listing if self._matches(group.name)]
         if others := {group.name for group in listing}.difference(group.name for group in matching):
             text = "groups do not match --groups, so their positions here are missing or outdated"
-            found.notes.append(f"{text}: {some(others)}")
-        await self._read_queues([group for group in matching if group.kind == "share"], ends, found)
+            comparison.notes.append(f"{text}: {some(others)}")
+        await self._read_queues([group for group in matching if group.kind == "share"], ends, comparison)
         groups = [group for group in matching if group.kind != "share"]
         self._coordinators = {
             group.name: self._coordinators.get(group.name) or NonMemberCoordinator(self._client.cluster, group.name)
             for group in groups
         }
         self._undecided = set()
-        outcomes = await concurrently([partial(self._read_group, group, found.is_complete) for group in groups])
+        outcomes = await concurrently([partial(self._read_group, group, comparison.is_complete) for group in groups])
         current = {}
         failed = set()
         for (name, *_rest), outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
-                found.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(outcome)})")
+                comparison.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(outcome)})")
                 failed.add(name)
                 current[name] = self._offsets.get(name, {})
             elif offsets := {tp: each for tp, each in outcome[1].items() if tp in ends and each.offset >= 0}:
                 current[name] = offsets
                 if outcome[0] not in IDLE_STATES:
-                    found.add("members", "groups have members at the source", name)
+                    comparison.add("members", "groups have members at the source", name)
         self._offsets = current
         values: dict[str, Hashable] = {name: frozenset(offsets.items()) for name, offsets in current.items()}
         values |= {name: frozenset(states.items()) for name, states in self._queues.items()}
-        self._stillness.observe(values, self._clock.seconds(), found)
+        self._stillness.observe(values, self._clock.seconds(), comparison)
         return failed
 
     async def _read_queues(
-        self, groups: list[GroupRow], ends: Mapping[TopicPartition, Offset], found: Comparison
+        self, groups: list[GroupRow], ends: Mapping[TopicPartition, Offset], comparison: Comparison
     ) -> None:
         """Read the positions of share groups, and find the active ones."""
         self._queues, self._ready = {}, {}
         if groups and not self._cluster.finalized(STANDBY):
-            found.notes.append(f"share groups are not mirrored: {some(group.name for group in groups)}")
+            comparison.notes.append(f"share groups are not mirrored: {some(group.name for group in groups)}")
             for group in groups:
-                found.add("offsets", "share groups have no position here", group.name)
+                comparison.add("offsets", "share groups have no position here", group.name)
             return
         read, retrying = self._client.core.groups.share_states, list[str]()
         outcomes = await concurrently([partial(self._client.call, partial(read, group.name)) for group in groups])
         for group, outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
-                found.add(*OBSTACLES["failed"], group.name, f"{group.name} ({describe_error(outcome)})")
+                comparison.add(*OBSTACLES["failed"], group.name, f"{group.name} ({describe_error(outcome)})")
             elif states := {tp: state for tp, state in outcome.items() if tp in ends}:
                 self._queues[group.name] = states
                 if group.state not in IDLE_STATES:
-                    found.add("members", "groups have members at the source", group.name)
+                    comparison.add("members", "groups have members at the source", group.name)
                 if TopicPartition(retry_topic(group.name), 0) in outcome:
                     retrying.append(group.name)
                 if any(spans is None for _start, spans in states.values()):
                     text = "share groups would repeat the finished jobs after their first unfinished one"
-                    found.add("offsets", text, group.name)
-        self._ready = await self.retries.ready_positions(self._queues, retrying, ends, found)
+                    comparison.add("offsets", text, group.name)
+        self._ready = await self.retries.ready_positions(self._queues, retrying, ends, comparison)
         if waiting := [name for name, states in self._queues.items() if _awaits_dead_letters(states.values())]:
             text = "given-up jobs whose dead letters the source has not written will run again here"
-            found.notes.append(f"{text}: {some(waiting)}")
+            comparison.notes.append(f"{text}: {some(waiting)}")
 
     async def _apply_queues(self, ends: Mapping[TopicPartition, Offset], term: Term) -> list[OffsetFinding]:
         """Send the positions of share groups to their coordinators."""
@@ -229,7 +231,7 @@ class GroupCopy:
             findings += [(name, "failed", describe_error(outcome))] if isinstance(outcome, Exception) else outcome
         return findings
 
-    def _check_listing(self, found: Comparison) -> None:
+    def _check_listing(self, comparison: Comparison) -> None:
         """Report that groups may be missing.
         A broker that is down lists none, and only the offsets topic shows whether it has any."""
         metadata = self._client.cluster.metadata
@@ -240,15 +242,16 @@ class GroupCopy:
         holders = {node for topic in metadata.topics.values() for row in topic.replicas for node in row}
         if down := holders - metadata.nodes.keys():
             text = f"groups may be missing, because {reason}, and brokers are down there"
-            found.add("offsets", text, OFFSETS_TOPIC, some(down))
+            comparison.add("offsets", text, OFFSETS_TOPIC, some(down))
         else:
-            found.notes.append(f"groups without a coordinator would not be noticed, because {reason}")
+            comparison.notes.append(f"groups without a coordinator would not be noticed, because {reason}")
 
     async def _read_group(self, group: GroupRow, stable: bool) -> tuple[str, SourceOffsets]:
         """A group's state, and its offsets.
         The state is read first, so that the offsets include the last commit of a member."""
         state = group.state
-        if not state:  # Kafka before 2.6 does not list it. A new group needs none, because it has not stood still yet.
+        # Kafka before 2.6 does not list the state. A new group needs none, because it counts as active anyway.
+        if not state:
             describe = partial(self._client.core.groups.describe, group.name)
             state = (await self._client.call(describe)).state if group.name and group.name in self._offsets else "Empty"
         coordinator = self._coordinators[group.name]
@@ -283,24 +286,25 @@ class GroupCopy:
             for chunk in _chunks(deleted | by_shard[index]):
                 if self._peers.is_served_by_leader(group, apply_mirrored_offsets):
                     undecided = [name for name, _offsets in chunk if name in self._undecided]
-                    found = await ask(group, apply_mirrored_offsets, term, mirror, chunk, undecided)
+                    chunk_findings = await ask(group, apply_mirrored_offsets, term, mirror, chunk, undecided)
                 else:
-                    found = await ask(group, apply_mirrored_offsets_without_term, mirror, chunk)
-                findings.extend(found)
+                    chunk_findings = await ask(group, apply_mirrored_offsets_without_term, mirror, chunk)
+                findings.extend(chunk_findings)
 
         for outcome in await concurrently([partial(apply, index) for index in range(len(shards))]):
             if outcome is not None:
                 raise outcome
         return findings
 
-    async def _commit(self, name: str, rows: list[SourceOffset], before: SourceOffsets, found: Comparison) -> None:
+    async def _commit(self, name: str, rows: list[SourceOffset], before: SourceOffsets, comparison: Comparison) -> None:
         """Copy one group's offsets in a cluster whose level does not store their writers."""
         sent = [
             (
-                *row[:2],
+                row.topic,
+                row.partition,
                 copied_offset(row.offset, row.end),
                 row.metadata,
-                before.get(TopicPartition(*row[:2]), row).offset != row.offset,
+                before.get(TopicPartition(row.topic, row.partition), row).offset != row.offset,
             )
             for row in rows
             if row.end != NOT_COPYING
@@ -310,9 +314,9 @@ class GroupCopy:
             if not await self._peers.ask_leader(
                 shards[coordinating_partition(name, len(shards))], commit_mirrored_offsets, name, sent
             ):
-                found.notes.append(f"group {name} has members here, and keeps its own offsets")
+                comparison.notes.append(f"group {name} has members here, and keeps its own offsets")
         except NebulaError as error:
-            found.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(error)})")
+            comparison.add(*OBSTACLES["failed"], name, f"{name} ({describe_error(error)})")
             self._offsets[name] = before
 
 

@@ -90,7 +90,7 @@ def next_offset(
 
 
 class MirroredOffsets:
-    """The handlers of the controller's requests."""
+    """Handles the controller's calls that copy group offsets to this node's coordinators."""
 
     def __init__(self, cluster: ClusterView, groups: Coordinators, turns: Turns, clock: DatedClock) -> None:
         self._cluster, self._groups, self._turns = cluster, groups, turns
@@ -185,8 +185,8 @@ class MirroredOffsets:
             if new is not None and new != old:
                 changed[tp] = new._replace(topic_id=topic_id)
             if outcome != "equal" and outcome not in examples:
-                here = "none" if new is None else f"{new.offset:,}"
-                examples[outcome] = f"{row.topic}-{row.partition}: {here} here, {row.offset:,} at the source"
+                local_offset = "none" if new is None else f"{new.offset:,}"
+                examples[outcome] = f"{row.topic}-{row.partition}: {local_offset} here, {row.offset:,} at the source"
         for topic_name, number in group.offsets.keys() - {row[:2] for row in rows}:
             if self._is_copy(mirror.name, topic_name, group.offsets[topic_name, number]):
                 examples["deleted"] = min(examples.get("deleted", "~"), f"{topic_name}-{number}")

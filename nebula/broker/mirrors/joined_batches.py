@@ -25,11 +25,11 @@ from nebula.records.batch import (
 )
 
 MAX_JOINED_BYTES = 128 << 10
-"""Joined batches are one step of a reactor turn, and go to one segment."""
-_SCANNED = struct.Struct(">qiibIhi16xq6xi")
-"""A header without its timestamps, its producer epoch and its sequence number."""
+"""The maximum size of joined batches, which are appended in one step and to one segment."""
+_HEADER_FIELDS = struct.Struct(">qiibIhi16xq6xi")
+"""The batch header fields that `joined` reads: all but the timestamps, the producer epoch and the sequence."""
 _EPOCH_MAGIC_CRC = struct.Struct(">ibI")
-_NOBODY = struct.pack(">qhi", *NOBODY)
+_NO_PRODUCER = struct.pack(">qhi", *NOBODY)
 
 
 def joined(data: memoryview, first: Header, term: Term) -> tuple[Header, bytearray] | None:
@@ -42,29 +42,29 @@ def joined(data: memoryview, first: Header, term: Term) -> tuple[Header, bytearr
     :raises InvalidBatch: one is corrupt.
     """
     offset, source_epoch = first.base_offset, first.leader_epoch
-    at, size = 0, min(len(data), MAX_JOINED_BYTES)
+    position, size = 0, min(len(data), MAX_JOINED_BYTES)
     batches = []
-    while size - at >= HEADER_SIZE:
-        base, length, epoch, magic, crc, attributes, delta, producer, count = _SCANNED.unpack_from(data, at)
-        end = at + LENGTH_FROM + length
-        if base != offset or epoch != source_epoch or magic != 2 or not at + HEADER_SIZE <= end <= size:
+    while size - position >= HEADER_SIZE:
+        base, length, epoch, magic, crc, attributes, delta, producer, count = _HEADER_FIELDS.unpack_from(data, position)
+        end = position + LENGTH_FROM + length
+        if base != offset or epoch != source_epoch or magic != 2 or not position + HEADER_SIZE <= end <= size:
             break
         if attributes & (CONTROL | TRANSACTIONAL | HORIZON) or not 0 < count == delta + 1:
             break
-        batches.append((at, end, crc, producer))
+        batches.append((position, end, crc, producer))
         offset += count
-        at = end
+        position = end
     if len(batches) < 2:
         return None
-    intact_until = follow(data[:at], first.base_offset, source_epoch, 0)[1]
+    intact_until = follow(data[:position], first.base_offset, source_epoch, 0)[1]
     if intact_until < offset:
         raise InvalidBatch(f"the source's batch at offset {intact_until} has a wrong checksum")
-    run = bytearray(data[:at])
-    view, producer_from, producer_to = memoryview(run), PRODUCER_AT.start, PRODUCER_AT.start + len(_NOBODY)
-    for at, end, crc, producer in batches:
+    run = bytearray(data[:position])
+    view, producer_from, producer_to = memoryview(run), PRODUCER_AT.start, PRODUCER_AT.start + len(_NO_PRODUCER)
+    for position, end, crc, producer in batches:
         if producer >= 0:
-            view[at + producer_from : at + producer_to] = _NOBODY
-            crc = crc32c(view[at + CRC_FROM : end])
-        _EPOCH_MAGIC_CRC.pack_into(run, at + LENGTH_FROM, term, 2, crc)
+            view[position + producer_from : position + producer_to] = _NO_PRODUCER
+            crc = crc32c(view[position + CRC_FROM : end])
+        _EPOCH_MAGIC_CRC.pack_into(run, position + LENGTH_FROM, term, 2, crc)
     count = offset - first.base_offset
     return first._replace(length=len(run) - LENGTH_FROM, last_offset_delta=count - 1, producer_id=-1, count=count), run

@@ -18,8 +18,8 @@ from nebula.errors.client import ClientError
 from nebula.errors.words import format_count
 from nebula.model import NebulaError, Offset, TopicPartition
 
-FRESH_S = 10.0
-"""A partition counts as equal only if its own fetches have found that within this time."""
+MAX_LAG_S = 10.0
+"""The largest lag in seconds with which a partition counts as equal to its source."""
 CHECKING = "still being compared with the source"
 
 
@@ -30,8 +30,10 @@ class SourceLog(NamedTuple):
 
 
 class LogComparison:
-    """The part of a round that comes last: if the source's ends stand still,
-    they did so while everything else was copied."""
+    """The last part of a round.
+
+    If the source's end offsets are unchanged at this point, they were so while everything else was copied.
+    """
 
     def __init__(self, client: SourceClient, cluster: ClusterView, clock: DatedClock) -> None:
         self._client = client
@@ -45,42 +47,42 @@ class LogComparison:
         sources: Mapping[str, KnownTopic],
         rows: Mapping[TopicPartition, MirroredPartitionStatus],
         logs: Mapping[TopicPartition, LocalLog],
-        found: Comparison,
+        comparison: Comparison,
     ) -> dict[TopicPartition, Offset]:
         """Compare the mirrored partitions, and return their ends at the source.
 
         :raises ClientError: the source does not respond.
         """
         partitions = [
-            TopicPartition(name, number) for name, known in sources.items() for number in range(len(known.leaders))
+            TopicPartition(name, number) for name, topic in sources.items() for number in range(len(topic.leaders))
         ]
         source_logs = await self._source_logs([tp for tp in partitions if self._metadata.leader(tp) >= 0])
         ends: dict[str, Hashable] = {
             name: tuple(
                 log.end
-                for number in range(len(known.leaders))
+                for number in range(len(topic.leaders))
                 if (log := source_logs.get(TopicPartition(name, number)))
             )
-            for name, known in sources.items()
+            for name, topic in sources.items()
         }
-        self._stillness.observe(ends, self._clock.seconds(), found)
+        self._stillness.observe(ends, self._clock.seconds(), comparison)
         copying = {}
         for tp in partitions:
             row = rows.get(tp)
             if row is not None and row["state"] == "stopped":
-                found.add_partition("stopped", "not being copied", tp)
+                comparison.add_partition("stopped", "not being copied", tp)
             elif tp not in source_logs:
-                found.add_partition("failing", "without a leader at the source", tp)
+                comparison.add_partition("failing", "without a leader at the source", tp)
             elif row is None or row["state"] == "failing":
-                found.add_partition("failing", "copying fails", tp)
+                comparison.add_partition("failing", "copying fails", tp)
             elif row["state"] == "checking":
-                found.add_partition("checking", CHECKING, tp)
+                comparison.add_partition("checking", CHECKING, tp)
             else:
                 copying[tp] = row["end"] or 0
-                self._compare_offsets(tp, row, logs.get(tp), source_logs[tp], found)
+                self._compare_offsets(tp, row, logs.get(tp), source_logs[tp], comparison)
         topics = format_count(len({tp.topic for tp in copying}), "topic")
         starts = len(copying.keys() & logs.keys())
-        found.compared.append(
+        comparison.compared.append(
             f"the log starts and ends of {format_count(starts, 'partition')} in {topics}"
             if starts == len(copying)
             else (
@@ -88,7 +90,7 @@ class LogComparison:
                 f"{starts:,} of them"
             )
         )
-        await self._compare_epochs({tp: end for tp, end in copying.items() if tp in logs}, logs, found)
+        await self._compare_epochs({tp: end for tp, end in copying.items() if tp in logs}, logs, comparison)
         return {tp: source_logs[tp].end for tp in copying}
 
     async def _source_logs(self, partitions: list[TopicPartition]) -> dict[TopicPartition, SourceLog]:
@@ -103,24 +105,24 @@ class LogComparison:
         row: MirroredPartitionStatus,
         log: LocalLog | None,
         source: SourceLog,
-        found: Comparison,
+        comparison: Comparison,
     ) -> None:
         end = row["end"] or 0
         if end == source.stable_end < source.end == row["source_end"]:
-            found.add_partition("producers", "transactions are open at the source", tp)
+            comparison.add_partition("producers", "transactions are open at the source", tp)
         is_settled = log is None or (log.appended_end, log.leader_epoch) == (end, self._metadata.term(tp))
         if end < source.end:
-            found.add_partition("lag", "behind the source", tp)
-        elif end > source.end or (row["lag_seconds"] or 0.0) > FRESH_S or not is_settled:
-            found.add_partition("checking", CHECKING, tp)
+            comparison.add_partition("lag", "behind the source", tp)
+        elif end > source.end or (row["lag_seconds"] or 0.0) > MAX_LAG_S or not is_settled:
+            comparison.add_partition("checking", CHECKING, tp)
         if log is not None and log.start > source.start:
             detail = f"offsets {source.start:,} to {log.start - 1:,}"
-            found.add_partition("starts", "the source has older records, which were deleted here", tp, detail)
+            comparison.add_partition("starts", "the source has older records, which were deleted here", tp, detail)
         elif log is not None and log.start < source.start:
-            found.add_partition("lag", "behind the source", tp)
+            comparison.add_partition("lag", "behind the source", tp)
 
     async def _compare_epochs(
-        self, ends: Mapping[TopicPartition, Offset], logs: Mapping[TopicPartition, LocalLog], found: Comparison
+        self, ends: Mapping[TopicPartition, Offset], logs: Mapping[TopicPartition, LocalLog], comparison: Comparison
     ) -> None:
         by_broker: dict[int, dict[TopicPartition, tuple[int, int]]] = {}
         for tp in ends:
@@ -137,7 +139,7 @@ class LogComparison:
                     check_epoch(wanted[tp][1], ends[tp], result, wanted[tp][0], bool(topic and is_compacted(topic)))
                     count += result[0] != NO_EPOCH
                 except Diverged as diverged:
-                    found.add_partition("stopped", "diverged from the source", tp, str(diverged))
+                    comparison.add_partition("stopped", "diverged from the source", tp, str(diverged))
                 except NebulaError as error:
-                    found.add_partition("checking", CHECKING, tp, describe_error(error))
-        found.compared.append(f"the leader epochs of {format_count(count, 'partition')}")
+                    comparison.add_partition("checking", CHECKING, tp, describe_error(error))
+        comparison.compared.append(f"the leader epochs of {format_count(count, 'partition')}")

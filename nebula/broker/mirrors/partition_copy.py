@@ -99,8 +99,8 @@ class PartitionCopy:
     def is_current(self) -> bool:
         """Whether the replica still leads in the same term, and its topic still follows the same source."""
         topic = self._cluster.topic(self.tp.topic)
-        same = topic is not None and topic.own.get(MIRROR) == self.topic.own[MIRROR]
-        return same and self.replica.leads and self.replica.term == self.term
+        has_same_source = topic is not None and topic.own.get(MIRROR) == self.topic.own[MIRROR]
+        return has_same_source and self.replica.leads and self.replica.term == self.term
 
     @property
     def is_verified(self) -> bool:
@@ -161,12 +161,12 @@ class PartitionCopy:
         self.unchecked_epoch = self.log.epoch_before(loaded.end)
         return source_leader == self._source_leader
 
-    def check_epoch(self, found: EpochEnd) -> None:
-        """Take the source's end of `unchecked_epoch`.
+    def check_epoch(self, epoch_end: EpochEnd) -> None:
+        """Check the source's end offset for `unchecked_epoch`.
 
         :raises Diverged, MirrorRefused: the source has lost some of it.
         """
-        check_epoch(self.unchecked_epoch, self._end, found, self._source_leader[1], is_compacted(self.topic))
+        check_epoch(self.unchecked_epoch, self._end, epoch_end, self._source_leader[1], is_compacted(self.topic))
         self.unchecked_epoch = NO_EPOCH
 
     @property
@@ -179,7 +179,7 @@ class PartitionCopy:
         """Whether the source has reported a high watermark below the mirror's end. A new leader's may just be late."""
         return self.source_end is not None and self.source_end < self._end
 
-    def _begun(self, source_start: Offset) -> MirroredLog:
+    def _log_with_beginning(self, source_start: Offset) -> MirroredLog:
         """`log`, with the beginning of the copy if this is the first contact with the source."""
         assert self.log is not None
         if self.log.first_offset >= 0:
@@ -197,7 +197,7 @@ class PartitionCopy:
         """
         if end < self._end:
             raise Diverged(f"the source was truncated to offset {end}, and the mirror ends at {self._end}")
-        log = self._begun(start)
+        log = self._log_with_beginning(start)
         self.next_log = log if log != self.log else None
         first = max(self._end, log.first_offset)
         skipped = max(0, start - max(first, self.losses.skipped_to))
@@ -221,7 +221,7 @@ class PartitionCopy:
         self.source_end = row["high_watermark"]
         self._source_start = row.get("log_start_offset", 0)
         self.has_row = True
-        log = self._begun(self._source_start)
+        log = self._log_with_beginning(self._source_start)
         epochs = [each for each in log.epochs if each[1] < self._end][-1:]
         end = self._end
         risks_tombstones = bool(row["records"]) and self._risks_tombstones()
@@ -238,7 +238,7 @@ class PartitionCopy:
                 if risks_tombstones and (header.base_offset > self.position or header.count < header.width):
                     risks_tombstones = False
                     await self.report(tombstones=True)
-                _extend(epochs, header.leader_epoch, end)
+                _record_epoch(epochs, header.leader_epoch, end)
                 end = after
             self.position = after
             max_batches = min(header.count, header.size // HEADER_SIZE)
@@ -251,7 +251,7 @@ class PartitionCopy:
                 return self.reset()
         # After `adjust`, the position may be inside a batch that the response has left out. The source's end never is.
         if end < self.position == self.source_end:
-            _extend(epochs, NO_EPOCH, end)
+            _record_epoch(epochs, NO_EPOCH, end)
             end = self.position
         self._pending_end = end
         is_known = all(each in log.epochs for each in epochs) and log.epochs[-1:] == tuple(epochs[-1:])
@@ -365,7 +365,7 @@ class PartitionCopy:
                 replica.delete_records(start).addErrback(lambda _failure: None)  # the next leader repeats it
 
 
-def _extend(epochs: list[tuple[int, Offset]], epoch: int, first: Offset) -> None:
+def _record_epoch(epochs: list[tuple[int, Offset]], epoch: int, first: Offset) -> None:
     """Note that the offsets from `first` on have this epoch."""
     if epoch != (epochs[-1][0] if epochs else NO_EPOCH):
         epochs.append((epoch, first))

@@ -14,7 +14,7 @@ from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.process.clock import DatedClock, with_timeout
 
 WAIT_S, LEASE_S = 1.0, 15.0
-"""How long a poll waits for the result, and how long a job runs without one."""
+"""How long a poll waits for the result, and how long a job keeps running without being polled."""
 MAX_JOBS = 16
 
 
@@ -27,15 +27,17 @@ class PolledJob:
 
 
 class PolledJobs:
-    """`tick` must be called about once a second."""
+    """A node's polled jobs, by key. `tick` must be called about once a second."""
 
     def __init__(self, clock: DatedClock) -> None:
         self._clock = clock
         self._jobs: dict[Hashable, PolledJob] = {}
 
     async def poll(self, key: Hashable, start: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        """Start the job with this key unless it runs. Return its result, or None if it needs longer.
-        Its error is raised."""
+        """Start the job with this key, unless it is running.
+
+        Return its result, or None if it has not finished; or raise its error.
+        """
         job = self._jobs.get(key)
         if job is None:
             if len(self._jobs) >= MAX_JOBS:
@@ -50,11 +52,12 @@ class PolledJobs:
         if not job.outcome:
             return None
         self._jobs.pop(key, None)
-        if isinstance(job.outcome[0], Failure):
-            if job.outcome[0].check(CancelledError):
+        (outcome,) = job.outcome
+        if isinstance(outcome, Failure):
+            if outcome.check(CancelledError):
                 raise MirrorRefused("the comparison was cancelled. Run the command again")
-            job.outcome[0].raiseException()
-        return job.outcome[0]
+            outcome.raiseException()
+        return outcome
 
     def tick(self, lease_s: float = LEASE_S) -> None:
         """Cancel the jobs that were not polled within `lease_s`."""

@@ -91,9 +91,9 @@ class PromotionFinisher(ClusterListener):
             elif topic and is_being_promoted(topic.own) and not (topic.copies_offsets or topic.own.get(UNRECONCILED)):
                 if replica is not None and replica.serving:
                     self._running[name] = running = Deferred.fromCoroutine(self._finish(topic, replica))
-                    running.addBoth(partial(self._ended, name))
+                    running.addBoth(partial(self._on_finished, name))
 
-    def _ended(self, name: str, failure: Failure | None) -> None:
+    def _on_finished(self, name: str, failure: Failure | None) -> None:
         del self._running[name]
         if failure is not None and not failure.check(NebulaError, TimeoutError, CancelledError):
             self.log.failure("finishing the promotion of {topic} failed, and will be retried", failure, topic=name)
@@ -147,19 +147,19 @@ class PromotionFinisher(ClusterListener):
 
     async def _records(self, replica: Replica, first: Offset = 0) -> AsyncIterator[Record]:
         """The committed records of a partition from an offset on."""
-        at, end = max(first, replica.log_start), replica.producers.last_stable(replica.high_watermark)
-        while at < end:
-            records, at = await self._read(replica, at, end)
+        next_offset, end = max(first, replica.log_start), replica.producers.last_stable(replica.high_watermark)
+        while next_offset < end:
+            records, next_offset = await self._read(replica, next_offset, end)
             for record in records:
                 yield record
 
-    async def _read(self, replica: Replica, at: Offset, end: Offset) -> tuple[list[Record], Offset]:
+    async def _read(self, replica: Replica, next_offset: Offset, end: Offset) -> tuple[list[Record], Offset]:
         """Some committed records, and the offset after them."""
         from nebula.broker.mirrors.tail_comparison import read_committed
 
-        batches, offsets = await read_committed(replica, at, end)
+        batches, offsets = await read_committed(replica, next_offset, end)
         records, pace = [], Pace(self._turns)
-        for record in records_between((batch for _header, batch in batches), at, end):
+        for record in records_between((batch for _header, batch in batches), next_offset, end):
             records.append(record)
             if pace.spend(RECORD_UNITS):
                 await pace.rest()
@@ -168,16 +168,18 @@ class PromotionFinisher(ClusterListener):
 
     async def _delivery_ids(self, name: str, history: ScheduleHistory) -> set[bytes]:
         """The delivery marks in the part of the target that can have the records in question."""
-        target, since_ms, found = self._cluster.topic(name), history.search_from_ms(), set[bytes]()
+        target, since_ms, marks = self._cluster.topic(name), history.search_from_ms(), set[bytes]()
         if target is None or since_ms is None:
-            return found
+            return marks
         for number, partition in enumerate(target.partitions):
-            group, at, end = partition.group, history.confirmed_ends.get(number, 0), None
-            while end is None or at < end:
-                ids, at, latest = await self._cluster.ask_leader(group, read_delivery_ids, group, at, since_ms)
-                found.update(map(bytes.fromhex, ids))
+            group, next_offset, end = partition.group, history.confirmed_ends.get(number, 0), None
+            while end is None or next_offset < end:
+                ids, next_offset, latest = await self._cluster.ask_leader(
+                    group, read_delivery_ids, group, next_offset, since_ms
+                )
+                marks.update(map(bytes.fromhex, ids))
                 end = latest if end is None else end  # producers may keep writing
-        return found
+        return marks
 
     async def read_delivery_ids(self, group: GroupID, first: Offset, since_ms: int) -> tuple[list[str], Offset, Offset]:
         replica = self._replicas.groups.get(group)
@@ -185,7 +187,7 @@ class PromotionFinisher(ClusterListener):
             raise NotLeading("an election is in progress in this cluster")
         await replica.confirmed()
         end, since = replica.producers.last_stable(replica.high_watermark), await replica.offset_for_time(since_ms)
-        if since is None or (at := max(first, since[1], replica.log_start)) >= end:
+        if since is None or (next_offset := max(first, since[1], replica.log_start)) >= end:
             return [], max(first, end), end
-        records, at = await self._read(replica, at, end)
-        return [mark.hex() for each in records if (mark := delivery_mark(each.headers))], at, end
+        records, next_offset = await self._read(replica, next_offset, end)
+        return [mark.hex() for each in records if (mark := delivery_mark(each.headers))], next_offset, end

@@ -50,7 +50,7 @@ class SourcePosition(NamedTuple):
 
 @define(eq=False, repr=False)
 class MirroredQueues:
-    """The handler of the controller's requests."""
+    """Handles the controller's calls that copy share group positions to this node's coordinators."""
 
     _cluster: ClusterView
     _groups: Coordinators

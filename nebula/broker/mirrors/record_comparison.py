@@ -1,6 +1,6 @@
 """Compares every committed record of a mirrored partition with the source's, for `nebula mirror verify --records`.
 
-`nebula.cluster.equality` defines the result. This module reads the logs for it, while both clusters go on.
+`nebula.cluster.equality` defines the result. This module reads the logs for it, while both clusters keep running.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ Batch = tuple[Header, bytearray]
 
 
 class RecordComparison:
-    """Holds one response of each log. It reads a log twice only if that lacks a tombstone of the other."""
+    """Compares one partition, holding one response of each log at a time.
+
+    A log is read a second time only if it lacks a tombstone that the other has.
+    """
 
     def __init__(self, client: SourceClient, replica: Replica, topic: Topic, pace: Pace) -> None:
         assert replica.tp is not None
@@ -49,7 +52,8 @@ class RecordComparison:
         """Whether `run` has found a difference that no compaction can cause."""
 
     async def run(self) -> tuple[int, str]:
-        """The number of equal records, and the first difference or nothing.
+        """Return the number of equal records, and the first difference or an empty string. :raises NebulaError: a log
+        cannot be read.
 
         :raises NebulaError: a log cannot be read.
         """
@@ -57,21 +61,21 @@ class RecordComparison:
             await self._compare_logs()
             for side in self._equality.sides_to_reread():
                 await self._reread(side)
-            left = (each for each in self._equality.key_differences() if each.offset >= self._start)
-            self._check(min(left, key=lambda each: each.offset, default=None))
+            differences = (each for each in self._equality.key_differences() if each.offset >= self._start)
+            self._raise_if_different(min(differences, key=lambda each: each.offset, default=None))
         except Diverged as diverged:
             return self._equality.equal_count, str(diverged)
         return self._equality.equal_count, ""
 
-    async def _source_offset(self, when: int) -> Offset:
-        return (await self._client.list_offsets({self._tp: when}, COMMITTED))[self._tp][0]
+    async def _source_offset(self, timestamp: int) -> Offset:
+        return (await self._client.list_offsets({self._tp: timestamp}, COMMITTED))[self._tp][0]
 
     async def _compare_logs(self) -> None:
         position = self._start = max(self._replica.log_start, await self._source_offset(EARLIEST))
         source_end = await self._source_offset(LATEST)
         while position < min(self._end, source_end):
             position = await self._compare_from(position)
-        await self._only_here(self._end)
+        await self._skip_local_records(self._end)
         # The source may have compacted for records that are not copied yet.
         source_end = await self._source_offset(LATEST) if self._equality.open_keys else 0
         while self._equality.open_keys and position < source_end:
@@ -106,7 +110,7 @@ class RecordComparison:
         return batches[-1][0].end_offset if batches else position + 1
 
     async def _compare_batch(self, header: Header, batch: bytearray) -> None:
-        await self._only_here(header.base_offset)
+        await self._skip_local_records(header.base_offset)
         local = None if self._expected else await self._next_local()
         is_plain = not self._equality.open_keys and header.base_offset >= self._start
         if (
@@ -119,10 +123,12 @@ class RecordComparison:
             self._equality.equal_count += header.count
             return await self._spend(0)
         for record in await self._decoded(batch):
-            await self._only_here(record.offset)
+            await self._skip_local_records(record.offset)
             if await self._has_local(record.offset + 1):
                 local_record = self._expected.popleft()
-                self._check(self._equality.add_pair(record, local_record) if record.offset >= self._start else None)
+                self._raise_if_different(
+                    self._equality.add_pair(record, local_record) if record.offset >= self._start else None
+                )
             elif record.offset < self._end:
                 self._add_single("source", record)
             else:
@@ -132,10 +138,10 @@ class RecordComparison:
         """The first local batch that is not decoded yet; None at the end."""
         while not self._local:
             self._start = max(self._start, self._replica.log_start)
-            at = max(self._local_end, self._start)
-            if at >= self._end:
+            offset = max(self._local_end, self._start)
+            if offset >= self._end:
                 return None
-            batches, offsets = await read_committed(self._replica, at, self._end)
+            batches, offsets = await read_committed(self._replica, offset, self._end)
             self._local += batches
             self._local_end = offsets.stop
         return self._local[0]
@@ -146,14 +152,14 @@ class RecordComparison:
             self._expected += await self._decoded(self._local.popleft()[1])
         return bool(self._expected) and self._expected[0].offset < below
 
-    async def _only_here(self, below: Offset) -> None:
+    async def _skip_local_records(self, below: Offset) -> None:
         """Handle the local records below an offset, which the source has passed."""
         while await self._has_local(below):
             self._add_single("copy", self._expected.popleft())
 
     def _add_single(self, side: LogSide, record: Record) -> None:
         if record.offset >= self._start:
-            self._check(self._equality.add_single(side, record))
+            self._raise_if_different(self._equality.add_single(side, record))
         if self._equality.open_keys > MAX_KEYS:
             raise MirrorRefused(f"only one cluster has compacted more than {MAX_KEYS:,} keys. Compare them later")
 
@@ -166,11 +172,11 @@ class RecordComparison:
         if self._pace.spend(BATCH_UNITS + RECORD_UNITS * records):
             await self._pace.rest()
 
-    def _check(self, found: RecordDifference | None) -> None:
+    def _raise_if_different(self, difference: RecordDifference | None) -> None:
         """:raises Diverged: there is a difference."""
-        if found is not None and found.only_in is None:
+        if difference is not None and difference.only_in is None:
             self.is_other_history = True
-            raise Diverged(f"the records at offset {found.offset:,} differ")
-        if found is not None:
-            side = "the mirror" if found.only_in == "copy" else "the source"
-            raise Diverged(f"only {side} has the record at offset {found.offset:,}")
+            raise Diverged(f"the records at offset {difference.offset:,} differ")
+        if difference is not None:
+            side = "the mirror" if difference.only_in == "copy" else "the source"
+            raise Diverged(f"only {side} has the record at offset {difference.offset:,}")

@@ -12,6 +12,8 @@ FLAGS = ("access", "users", "readopt", "records", "now", "again", "withdraw", "f
 
 
 class MirrorRequest(NamedTuple):
+    """The arguments of a `nebula mirror` command. Each command uses some of them."""
+
     name: str
     accepted: list[str]
     """The obstacles that a promotion or a verification accepts."""
@@ -25,7 +27,7 @@ class MirrorRequest(NamedTuple):
     records: bool
     now: bool
     again: bool
-    """Whether this request renews one for a promotion."""
+    """Whether this request renews an earlier request for a promotion."""
     withdraw: bool
     """Whether this request withdraws a promotion, or removes a fence."""
     fenced: bool
@@ -33,7 +35,7 @@ class MirrorRequest(NamedTuple):
 
 
 def parse_mirror_request(text: str) -> MirrorRequest:
-    """:raises MirrorRefused: it is malformed."""
+    """Parse a request's JSON text. :raises MirrorRefused: the text is malformed."""
     try:
         fields = json.loads(text)
         name = str(fields["name"])

@@ -1,8 +1,8 @@
-"""Holds a queue's positions back until its retries are copied (rule 4).
+"""Delays the copy of a queue's positions until its retries are copied (rule 4).
 
-By its group's position, a job that waits for a retry is finished. Its retry was stored before that, so it is below the
-ends that the source's retry topic and schedule topic have after the position was read. A promotion without the source
-can therefore repeat a job, but does not lose it.
+In a group's position, a job that waits for a retry counts as finished. Its retry was stored earlier, so the retry lies
+below the end offsets that the source's retry topic and schedule topic have after the position was read. A promotion
+without the source can therefore repeat a job, but cannot lose one.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ WAITING = "queues wait for retries that are not copied yet"
 
 
 class HeldPositions(NamedTuple):
+    """A queue's positions, and the end offsets that the mirror must reach before they are applied."""
+
     positions: QueuePositions
     needed_ends: dict[TopicPartition, Offset]
 
@@ -48,7 +50,7 @@ class RetryCopy:
         queues: Mapping[str, QueuePositions],
         retrying: Sequence[str],
         ends: Mapping[TopicPartition, Offset],
-        found: Comparison,
+        comparison: Comparison,
     ) -> dict[str, QueuePositions]:
         """The newest positions that lose no retry, given those that were just read, and the partitions' ends here.
 
@@ -62,15 +64,15 @@ class RetryCopy:
         earlier, self._held = self._held, {}
         for name, outcome in zip(names, outcomes, strict=True):
             if (topic := retry_topic(name)) in self.topics and TopicPartition(topic, 0) not in ends:
-                found.add("topics", NOT_MIRRORED, topic)
+                comparison.add("topics", NOT_MIRRORED, topic)
             elif isinstance(outcome, Exception):
-                found.add(
+                comparison.add(
                     "checking", "the ends of retry topics are unknown", topic, f"{topic} ({describe_error(outcome)})"
                 )
             elif (newest := HeldPositions(queues[name], outcome)).is_ready(ends):
                 ready[name] = newest.positions
             else:
-                found.add("lag" if topic in self.topics else "checking", WAITING, name)
+                comparison.add("lag" if topic in self.topics else "checking", WAITING, name)
                 self._held[name] = held = earlier.get(name, newest)
                 if held.is_ready(ends):
                     ready[name], self._held[name] = held.positions, newest

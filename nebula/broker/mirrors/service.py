@@ -163,7 +163,7 @@ class Mirrors(NodeService):
         get_mirror_statuses.serve(calls, self._status_here)
         request_promotion.serve(calls, self._request_promotion)
         request_promotion_accepting.serve(calls, self._request_promotion)
-        check_continuation.serve(calls, self._check)
+        check_continuation.serve(calls, self._check_continuation)
         commit_mirrored_offsets.serve(calls, offsets.commit)
         list_mirrored_groups.serve(calls, offsets.groups)
         apply_mirrored_offsets.serve(calls, offsets.apply_for_term)
@@ -214,7 +214,7 @@ class Mirrors(NodeService):
                 self._clock,
                 self._turns,
                 self._budget,
-                partial(self._led, name),
+                partial(self._led_partitions, name),
                 count_skipped,
             ),
             MirrorSynchronizer(
@@ -239,7 +239,7 @@ class Mirrors(NodeService):
             self._close(self._running.popitem()[1].client)
         await DeferredList(list(self._closing))
 
-    def _led(self, name: str) -> Iterator[tuple[Replica, Topic]]:
+    def _led_partitions(self, name: str) -> Iterator[tuple[Replica, Topic]]:
         """The partitions of a mirror that this node leads."""
         replicas = self._replicas
         topics = self._cluster.state.topics
@@ -253,7 +253,7 @@ class Mirrors(NodeService):
             ):
                 yield replicas.groups[group], topic
 
-    def _of(self, name: str) -> RunningMirror:
+    def _require_running(self, name: str) -> RunningMirror:
         """:raises MirrorRefused: the mirror does not run on this node."""
         self.tick()
         if name not in self._running:
@@ -287,19 +287,19 @@ class Mirrors(NodeService):
                 since=MIRRORS,
             )
 
-    async def _hold(self, name: str, skips_schema_ids: bool = False) -> None:
+    async def _submit_hold_commands(self, name: str, skips_schema_ids: bool = False) -> None:
         for command in await hold_commands(name, self._cluster, self, skips_schema_ids):
             result_or_raise(await self._cluster.submit(command))
 
     async def _fence(self, order: MirrorRequest) -> None:
-        client, state = self._of(order.name).client, self._cluster.state
+        client, state = self._require_running(order.name).client, self._cluster.state
         from nebula.broker.mirrors.fencing import set_fence
 
         topics = [topic.name for topic in mirrored_topics(state.topics, order.name)]
         await set_fence(client, state.mirrors.active[order.name], topics, self.cluster_id, not order.withdraw)
 
     async def _delete(self, order: MirrorRequest) -> None:
-        await self._hold(order.name)
+        await self._submit_hold_commands(order.name)
         result_or_raise(await self._cluster.submit(PromoteMirror(order.name, delete=True)))
         self.tick()
 
@@ -346,25 +346,25 @@ class Mirrors(NodeService):
         obstacles = [obstacle for each in statuses for obstacle in each["obstacle_details"]]
         notes = [f"accepted: {each['text']}" for each in obstacles if each["kind"] in LASTING]
         notes += [f"note: {note}" for each in statuses for note in each["notes"]]
-        found = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
+        comparison = Comparison(self._clock.seconds(), is_complete=False, compared=["nothing, because of --now"])
         state = self._cluster.state
         for group, losses in sorted(state.mirrors.losses.items()):
             tp = TopicPartition(*state.topics.by_group.get(group, ("", 0)))
             if tp.topic and mirror_origin(state.topics.topics[tp.topic].own)[0] == name:
-                found.add_losses(tp, losses)
+                comparison.add_losses(tp, losses)
                 if losses.diverged:
-                    found.add_partition("stopped", "diverged from the source", tp, losses.diverged)
-        recorded = RecordPromotion(name, report=(*found.report(ACCEPTABLE), *notes))
-        await self._hold(name, skips_schema_ids=True)
+                    comparison.add_partition("stopped", "diverged from the source", tp, losses.diverged)
+        recorded = RecordPromotion(name, report=(*comparison.report(ACCEPTABLE), *notes))
+        await self._submit_hold_commands(name, skips_schema_ids=True)
         is_recorded = self._cluster.finalized(CHECKED_MIRRORS)
         result_or_raise(await self._cluster.submit(recorded if is_recorded else PromoteMirror(name)))
 
     async def _report_verification(self, request: ReportRequest) -> VerificationReport:
         """Poll a verification. The argument is a JSON object whose `job` is the same in every poll."""
-        asked = parse_mirror_request(request.argument)
+        order = parse_mirror_request(request.argument)
         if not self._cluster.finalized(CHECKED_MIRRORS):
             result_or_raise(OLDER_NODES)
-        params = asked.name, asked.job, asked.accepted, asked.records
+        params = order.name, order.job, order.accepted, order.records
         return {"verification": await self.ask_leader(CONTROLLER, poll_verification, *params)}
 
     async def _create(self, order: MirrorRequest) -> None:
@@ -374,9 +374,9 @@ class Mirrors(NodeService):
                 if len(pattern) > MAX_PATTERN_LENGTH:
                     raise re.error(f"it has more than {MAX_PATTERN_LENGTH} characters")
                 re.compile(pattern)
-            except (re.error, RecursionError, OverflowError) as bad:
+            except (re.error, RecursionError, OverflowError) as error:
                 raise MirrorRefused(
-                    f"{option} {pattern[:80]!r} is not a regular expression: {bad}. For all names, use '.*'"
+                    f"{option} {pattern[:80]!r} is not a regular expression: {error}. For all names, use '.*'"
                 ) from None
         nodes = sorted(self._cluster.up())
         probes: list[Deferred[Any]] = [self._calls.ask(node, probe_source, name) for node in nodes]
@@ -438,9 +438,9 @@ class Mirrors(NodeService):
         return client.cluster.metadata.cluster_id or ""
 
     def _request_promotion(self, name: str, wanted: bool, accepted: Sequence[str] = ()) -> None:
-        self._of(name).synchronizer.request_promotion(wanted, accepted)
+        self._require_running(name).synchronizer.request_promotion(wanted, accepted)
 
-    def _served(self, group: GroupID) -> tuple[Replica, Topic]:
+    def _served_partition(self, group: GroupID) -> tuple[Replica, Topic]:
         """:raises NotLeading: this node does not serve that partition."""
         replica = self._replicas.groups.get(group)
         topic = self._cluster.topic(replica.tp.topic) if replica is not None and replica.tp is not None else None
@@ -448,13 +448,13 @@ class Mirrors(NodeService):
             raise NotLeading("an election is in progress in this cluster")
         return replica, topic
 
-    async def _check(self, name: str, group: GroupID) -> str:
+    async def _check_continuation(self, name: str, group: GroupID) -> str:
         """Why the source does not continue a partition that this node leads; empty if it does."""
-        running = self._of(name)
+        running = self._require_running(name)
         from nebula.broker.mirrors.adoption import check_adoptable
         from nebula.broker.mirrors.source_logs import Diverged
 
-        replica, topic = self._served(group)
+        replica, topic = self._served_partition(group)
         end = replica.high_watermark
 
         async def compare_all() -> tuple[int, str]:
@@ -472,21 +472,21 @@ class Mirrors(NodeService):
 
     async def _compare(self, name: str, job: str, group: GroupID) -> tuple[int, str] | None:
         """Poll the comparison of the records of a partition that this node leads."""
-        client = self._of(name).client
+        client = self._require_running(name).client
         from nebula.broker.mirrors.record_comparison import RecordComparison
 
-        replica, topic = self._served(group)
+        replica, topic = self._served_partition(group)
         return await self._jobs.poll(
             (job, group), lambda: RecordComparison(client, replica, topic, Pace(self._turns)).run()
         )
 
     def _verify(self, name: str, job: str, accepted: list[str], records: bool) -> Coroutine[Any, Any, Any]:
         """Poll a verification, as the controller's leader."""
-        return self._jobs.poll(job, partial(self._of(name).synchronizer.verify, job, accepted, records))
+        return self._jobs.poll(job, partial(self._require_running(name).synchronizer.verify, job, accepted, records))
 
     # ── status ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
-    def _row(self, tp: TopicPartition, group: GroupID, reason: str) -> MirroredPartitionStatus:
+    def _idle_status(self, tp: TopicPartition, group: GroupID, reason: str) -> MirroredPartitionStatus:
         """The status of a partition that no node copies."""
         losses = self._cluster.state.mirrors.losses.get(group, NO_LOSSES)
         return {
@@ -504,9 +504,9 @@ class Mirrors(NodeService):
 
     def _rows_here(self, name: str) -> Iterator[tuple[Replica, MirroredPartitionStatus]]:
         running = self._running.get(name)
-        for replica, _topic in self._led(name):
+        for replica, _topic in self._led_partitions(name):
             assert replica.tp is not None
-            row = self._row(replica.tp, replica.group, self._why_not_running(name))
+            row = self._idle_status(replica.tp, replica.group, self._why_not_running(name))
             row["node"] = self._me
             row["end"] = end = replica.high_watermark
             fetched = running.fetcher.partitions.get(replica.group) if running is not None else None
@@ -542,7 +542,7 @@ class Mirrors(NodeService):
             for name in self._cluster.state.mirrors.active
         }
 
-    async def _gathered(self) -> dict[str, list[dict[str, Any]]]:
+    async def _gather_reports(self) -> dict[str, list[dict[str, Any]]]:
         """The reports on each active mirror from the nodes that respond."""
         active = self._cluster.state.mirrors.active
         asked = [self._calls.ask(node, get_mirror_statuses) for node in self._cluster.up() if active]
@@ -551,9 +551,9 @@ class Mirrors(NodeService):
 
     async def status(self) -> list[MirrorStatus]:
         """The status of all mirrors."""
-        reports = await self._gathered()
+        reports = await self._gather_reports()
         mirrors = sorted(self._cluster.state.mirrors.definitions.items())
-        return [self._merged(mirror, reports.get(name, [])) for name, mirror in mirrors]
+        return [self._merge_status(mirror, reports.get(name, [])) for name, mirror in mirrors]
 
     async def _report_status(self, _request: ReportRequest) -> MirrorsReport:
         self.tick()  # a command that waits for the end of a promotion asks for this
@@ -563,7 +563,7 @@ class Mirrors(NodeService):
         self, name: str
     ) -> tuple[dict[TopicPartition, MirroredPartitionStatus], dict[TopicPartition, LocalLog]]:
         """The state of one mirror's partitions."""
-        reports = (await self._gathered()).get(name, [])
+        reports = (await self._gather_reports()).get(name, [])
         rows = {TopicPartition(row["topic"], row["partition"]): row for row in self._all_rows(name, reports)}
         logs = {
             TopicPartition(topic, number): LocalLog(*log)
@@ -576,12 +576,12 @@ class Mirrors(NodeService):
         reported = {(row["topic"], row["partition"]): row for report in reports for row in report["partitions"]}
         return [
             reported.get((topic.name, number))
-            or self._row(TopicPartition(topic.name, number), placement.group, "it has no leader here")
+            or self._idle_status(TopicPartition(topic.name, number), placement.group, "it has no leader here")
             for topic in mirrored_topics(self._cluster.state.topics, name)
             for number, placement in enumerate(topic.partitions)
         ]
 
-    def _merged(self, mirror: SetMirror, reports: list[dict[str, Any]]) -> MirrorStatus:
+    def _merge_status(self, mirror: SetMirror, reports: list[dict[str, Any]]) -> MirrorStatus:
         state = self._cluster.state
         is_active = mirror.name in state.mirrors.active
         rows = self._all_rows(mirror.name, reports)
@@ -632,7 +632,7 @@ class Mirrors(NodeService):
         yield from _fence_problems(self._cluster.state.topics.topics.values())
         for name, mirror in self._cluster.state.mirrors.active.items():
             problem = partial(_problem, name)
-            inspect = f"See `nebula mirror status {name}`."
+            see_status = f"See `nebula mirror status {name}`."
             running = self._running.get(name)
             if running is None:
                 if self._file is None or name not in self._file.sources:
@@ -640,21 +640,21 @@ class Mirrors(NodeService):
                 continue
             synchronizer = running.synchronizer
             if synchronizer.error and self._clock.seconds() - synchronizer.succeeded_at >= FAILING_S:
-                yield problem(name, f"topics and groups are not being copied: {synchronizer.error}", inspect)
+                yield problem(name, f"topics and groups are not being copied: {synchronizer.error}", see_status)
             if synchronizer.switched_back:
                 text = f"topics are not copied since the switch back to the source: {some(synchronizer.switched_back)}"
                 yield {**problem(name, text, f"To copy them again, run `{_readopt_command(mirror)}`."), "fence": True}
             for topic, why in synchronizer.left_out.items():
-                yield problem(topic, f"topic {topic} is not mirrored: {why}", inspect)
+                yield problem(topic, f"topic {topic} is not mirrored: {why}", see_status)
             for replica, row in self._rows_here(name):
-                yield from self._partition_problems(replica, row, problem, inspect)
+                yield from self._partition_problems(replica, row, problem, see_status)
 
     def _partition_problems(
         self,
         replica: Replica,
         row: MirroredPartitionStatus,
         problem: Callable[[str, str, str], HealthProblem],
-        inspect: str,
+        see_status: str,
     ) -> Iterator[HealthProblem]:
         tp = replica.name
         lag = row["lag_seconds"] or 0.0
@@ -668,7 +668,7 @@ class Mirrors(NodeService):
             yield problem(
                 tp,
                 f"{tp} has been behind for {format_duration(lag)}{': ' if row['reason'] else ''}{row['reason']}",
-                inspect,
+                see_status,
             )
         losses = self._cluster.state.mirrors.losses.get(replica.group)
         if losses is None or self._clock.wall_ms() - losses.time_ms > LOSS_SHOWN_MS:
@@ -715,7 +715,11 @@ def _readopt_command(mirror: SetMirror) -> str:
     words = ["nebula", "mirror", "create", mirror.name, "--readopt"]
     for option, pattern in (("--topics", mirror.topics), ("--groups", mirror.groups)):
         words += [option, pattern] if pattern != ".*" else []
-    return shlex.join(words + (["--users"] if mirror.users else ["--access"] if mirror.access else []))
+    if mirror.users:
+        words.append("--users")
+    elif mirror.access:
+        words.append("--access")
+    return shlex.join(words)
 
 
 def _problem(mirror: str, about: str, text: str, todo: str) -> HealthProblem:

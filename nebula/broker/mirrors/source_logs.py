@@ -54,27 +54,29 @@ def source_batches(
     :raises InvalidBatch: one is corrupt.
     """
     hidden = AbortedBatches(aborted) if aborted else None
-    at, size = 0, len(data)
-    while size - at > MAGIC_AT:
-        if data[at + MAGIC_AT] < 2:
-            end = at + max(0, message_size(data, at))
+    position, size = 0, len(data)
+    while size - position > MAGIC_AT:
+        if data[position + MAGIC_AT] < 2:
+            end = position + max(0, message_size(data, position))
             if end > size:
                 return
-            yield from ((read_header(batch), batch) for batch in convert_message(data[at:end]))
-        elif size - at < HEADER_SIZE or (end := at + (header := read_header(data, at)).size) > size:
+            yield from ((read_header(batch), batch) for batch in convert_message(data[position:end]))
+        elif size - position < HEADER_SIZE or (end := position + (header := read_header(data, position)).size) > size:
             return
         elif (
-            join_from and header.base_offset >= join_from.offset and (run := joined(data[at:], header, join_from.term))
+            join_from
+            and header.base_offset >= join_from.offset
+            and (run := joined(data[position:], header, join_from.term))
         ):
-            end = at + len(run[1])
+            end = position + len(run[1])
             yield run
-        elif not crc_ok(data, at):
+        elif not crc_ok(data, position):
             raise InvalidBatch(f"the source's batch at offset {header.base_offset} has a wrong checksum")
-        elif (hidden is not None and hidden.covers(data, at, header)) or header.is_control or not header.count:
+        elif (hidden is not None and hidden.covers(data, position, header)) or header.is_control or not header.count:
             yield header, None
         else:
-            yield header, without_producer(data[at:end], header)
-        at = end
+            yield header, without_producer(data[position:end], header)
+        position = end
 
 
 async def read_source(client: SourceClient, tp: TopicPartition, offset: Offset) -> list[SourceBatch]:
@@ -86,7 +88,7 @@ async def read_source(client: SourceClient, tp: TopicPartition, offset: Offset) 
     return [each for each in source_batches(fetched.data, fetched.aborted) if each[0].end_offset > offset]
 
 
-async def _ask(
+async def _request_topics(
     client: SourceClient, broker: int, api_key: ApiKey[RequestT, ResponseT], body: RequestT, highest: int | None = None
 ) -> list[dict[str, Any]]:
     """Send one request, and return the topics of its response."""
@@ -107,7 +109,7 @@ async def source_ranges(
     :raises ClientError: it does not respond.
     """
     rows: dict[TopicPartition, list[dict[str, Any]]] = {}
-    for when in (EARLIEST, LATEST):
+    for timestamp in (EARLIEST, LATEST):
         body: bodies.ListOffsetsRequest = {
             "replica_id": -1,
             "isolation_level": 0,
@@ -115,14 +117,18 @@ async def source_ranges(
                 {
                     "name": topic,
                     "partitions": [
-                        {"partition_index": tp.partition, "current_leader_epoch": leader_epochs[tp], "timestamp": when}
+                        {
+                            "partition_index": tp.partition,
+                            "current_leader_epoch": leader_epochs[tp],
+                            "timestamp": timestamp,
+                        }
                         for tp in tps
                     ],
                 }
                 for topic, tps in by_topic(leader_epochs)
             ],
         }
-        for topic in await _ask(client, broker, LIST_OFFSETS, body):
+        for topic in await _request_topics(client, broker, LIST_OFFSETS, body):
             for row in topic["partitions"]:
                 rows.setdefault(TopicPartition(topic["name"], row["partition_index"]), []).append(row)
     return {
@@ -153,16 +159,16 @@ async def epoch_ends(
             for topic, tps in by_topic(epochs)
         ],
     }
-    found: dict[TopicPartition, EpochEnd | ClientError] = {}
-    for topic in await _ask(client, broker, OFFSET_FOR_LEADER_EPOCH, body, HIGHEST_EPOCH_VERSION):
+    ends: dict[TopicPartition, EpochEnd | ClientError] = {}
+    for topic in await _request_topics(client, broker, OFFSET_FOR_LEADER_EPOCH, body, HIGHEST_EPOCH_VERSION):
         for row in topic["partitions"]:
             tp = TopicPartition(topic["topic"], row["partition"])
             code = row["error_code"]
-            found[tp] = client.refusal(tp, code) if code else (row["leader_epoch"], row["end_offset"])
-    return found
+            ends[tp] = client.refusal(tp, code) if code else (row["leader_epoch"], row["end_offset"])
+    return ends
 
 
-def check_epoch(epoch: int, end: Offset, found: EpochEnd, leader_epoch: int, compacted: bool) -> None:
+def check_epoch(epoch: int, end: Offset, epoch_end: EpochEnd, leader_epoch: int, compacted: bool) -> None:
     """Check that the source still has a log that ends at `end` with a batch of `epoch` (KIP-320).
 
     :raises Diverged: it does not.
@@ -173,7 +179,7 @@ def check_epoch(epoch: int, end: Offset, found: EpochEnd, leader_epoch: int, com
             f"the source's leader has epoch {leader_epoch}, and the mirror has records of epoch {epoch}. "
             "The source has an outdated leader, or has lost its newer data"
         )
-    source_epoch, source_end = found
+    source_epoch, source_end = epoch_end
     if 0 <= source_end < end:
         raise Diverged(f"the source was truncated to offset {source_end}, and the mirror ends at {end}")
     # A Kafka replica does not learn of an epoch whose batches were all compacted before it fetched them.

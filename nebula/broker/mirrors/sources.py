@@ -55,7 +55,7 @@ TIMEOUT_S = 10.0
 """The timeout of a call to a source, with its retries."""
 UNUSED_NAME = "6f1d0c7e-nebula-mirror-probe"
 """A name that only an ACL for all names covers."""
-AFTER_BUG_S = 5.0
+RETRY_AFTER_CRASH_S = 5.0
 MAX_CONCURRENT_REQUESTS = 32
 
 
@@ -76,10 +76,10 @@ class SourcesFile:
     def __init__(self, path: str) -> None:
         """:raises StartRefused: the file cannot be used."""
         self._path = path
-        self._named: list[str] = []
+        self._referenced_files: list[str] = []
         self.sources: dict[str, MirrorSource] = {}
         self._error = ""
-        self._watched = WatchedFiles(path, lambda: [path, *self._named], self._reload)
+        self._watched = WatchedFiles(path, lambda: [path, *self._referenced_files], self._reload)
         self.tick = self._watched.tick
 
     def why_absent(self, name: str) -> str:
@@ -102,17 +102,17 @@ class SourcesFile:
                 tables = tomllib.loads(decode_text(file.read()))
         except (OSError, UnclearText, tomllib.TOMLDecodeError) as error:
             raise StartRefused(f"NEB-1206 sources_file: cannot read {self._path}: {error}") from error
-        self._named = []
+        self._referenced_files = []
         sources = {}
         for name, table in tables.items():
             try:
-                sources[name] = _source(self._checked(name, table))
+                sources[name] = _build_source(self._validate_table(name, table))
             except (OSError, ValueError, UnclearText, ClientError) as error:
                 text = error.text if isinstance(error, ClientError) else error
                 raise StartRefused(f"NEB-1206 sources_file: [{name}] in {self._path}: {text}") from error
         self.sources = sources
 
-    def _checked(self, name: str, table: Any) -> dict[str, str]:
+    def _validate_table(self, name: str, table: Any) -> dict[str, str]:
         """A source's keys, with its files found relative to the sources file.
 
         :raises ValueError: the table is malformed.
@@ -121,57 +121,57 @@ class SourcesFile:
             raise ValueError(
                 "a source is a table whose name has up to 64 letters, digits, '-', '_' or '.', as in [old]"
             )
-        given = dict(table)
-        if isinstance(given.get("brokers"), list):
-            given["brokers"] = ",".join(map(str, given["brokers"]))
-        for key, value in given.items():
+        config = dict(table)
+        if isinstance(config.get("brokers"), list):
+            config["brokers"] = ",".join(map(str, config["brokers"]))
+        for key, value in config.items():
             if key not in KEYS:
                 raise ValueError(f"unknown key {key!r}. The keys are {', '.join(KEYS)}")
             if not isinstance(value, str) or not value:
                 raise ValueError(f"{key} must be text in quotes, and not empty")
             if key in FILE_KEYS and (key, value) != ("ca", SYSTEM):
-                given[key] = os.path.join(os.path.dirname(self._path), value)
-                self._named.append(given[key])
-        secrets = [given.get(key) for key in ("password_file", "token_file", "key")]
-        for path in filter(None, [*secrets, "password" in given and self._path]):
+                config[key] = os.path.join(os.path.dirname(self._path), value)
+                self._referenced_files.append(config[key])
+        secrets = [config.get(key) for key in ("password_file", "token_file", "key")]
+        for path in filter(None, [*secrets, "password" in config and self._path]):
             if is_public(path):
                 self.log.warn(
                     "every user of this machine can read the credentials in {path}: chmod 600 {path}", path=quote(path)
                 )
-        return given
+        return config
 
 
-def _source(given: Mapping[str, str]) -> MirrorSource:
+def _build_source(config: Mapping[str, str]) -> MirrorSource:
     """:raises ValueError, OSError, ClientError: the keys contradict each other, or a value or file cannot be used."""
-    mechanism = "OAUTHBEARER" if "token_file" in given else given.get("mechanism", MECHANISMS[0]).upper()
-    passwords = given.keys() & {"password", "password_file"}
-    if "brokers" not in given:
+    mechanism = "OAUTHBEARER" if "token_file" in config else config.get("mechanism", MECHANISMS[0]).upper()
+    passwords = config.keys() & {"password", "password_file"}
+    if "brokers" not in config:
         raise ValueError('brokers is missing. Add the addresses, as in brokers = "kafka1:9092,kafka2:9092"')
-    if len(passwords) != ("user" in given) or ("mechanism" in given and not passwords):
+    if len(passwords) != ("user" in config) or ("mechanism" in config and not passwords):
         raise ValueError("SASL with a password needs user, and either password or password_file")
     if passwords and mechanism not in MECHANISMS:
         raise ValueError(
             f"the mechanism of a password is one of {', '.join(MECHANISMS)}. For OAUTHBEARER, set only token_file"
         )
-    if "ca" not in given and (mechanism in OPEN or "certificate" in given):
+    if "ca" not in config and (mechanism in OPEN or "certificate" in config):
         raise ValueError(
-            f'{"a certificate" if "certificate" in given else mechanism} needs TLS. Set ca to a file, or to "{SYSTEM}"'
+            f'{"a certificate" if "certificate" in config else mechanism} needs TLS. Set ca to a file, or to "{SYSTEM}"'
         )
-    if "key" in given and "certificate" not in given:
+    if "key" in config and "certificate" not in config:
         raise ValueError("key needs certificate")
     settings = Settings(
         client_id="nebula-mirror",
-        user=given.get("user", ""),
-        password=given.get("password") or _secret(given.get("password_file")),
-        token=_secret(given.get("token_file")),
+        user=config.get("user", ""),
+        password=config.get("password") or _read_secret(config.get("password_file")),
+        token=_read_secret(config.get("token_file")),
         mechanism=mechanism,
         stall_timeout=5.0,  # a long poll is silent for half a second, and sources may be far away
         request_timeout=30.0,
     )
-    return MirrorSource(parse_brokers(given["brokers"]), settings, _tls(given) if "ca" in given else None)
+    return MirrorSource(parse_brokers(config["brokers"]), settings, _tls_creator(config) if "ca" in config else None)
 
 
-def _secret(path: str | None) -> str:
+def _read_secret(path: str | None) -> str:
     if path is None:
         return ""
     with open(path, "rb") as file:
@@ -181,7 +181,7 @@ def _secret(path: str | None) -> str:
     return secret
 
 
-def _tls(given: Mapping[str, str]) -> TLSCreator:
+def _tls_creator(config: Mapping[str, str]) -> TLSCreator:
     """The TLS options for each of a source's hosts. Their names are verified."""
 
     def contents(path: str, part: str) -> list[Any]:
@@ -195,14 +195,14 @@ def _tls(given: Mapping[str, str]) -> TLSCreator:
         return found
 
     options: dict[str, Any] = {}
-    if given["ca"] != SYSTEM:
-        trusted = map(crypto.X509.from_cryptography, contents(given["ca"], "certificates"))
+    if config["ca"] != SYSTEM:
+        trusted = map(crypto.X509.from_cryptography, contents(config["ca"], "certificates"))
         options["trustRoot"] = trustRootFromCertificates(map(Certificate, trusted))
-    if "certificate" in given:
-        own, *chain = contents(given["certificate"], "certificates")
-        key = contents(given.get("key", given["certificate"]), "keys")[0]
+    if "certificate" in config:
+        own, *chain = contents(config["certificate"], "certificates")
+        key = contents(config.get("key", config["certificate"]), "keys")[0]
         if key.public_key() != own.public_key():
-            raise ValueError(f"the private key does not belong to the first certificate in {given['certificate']}")
+            raise ValueError(f"the private key does not belong to the first certificate in {config['certificate']}")
         pair = KeyPair(crypto.PKey.from_cryptography_key(key))
         options["clientCertificate"] = PrivateCertificate.fromCertificateAndKeyPair(
             Certificate(crypto.X509.from_cryptography(own)), pair
@@ -283,7 +283,7 @@ class SourceClient:
 
     def refusal(self, tp: TopicPartition, code: int) -> ClientError:
         """The exception for a partition's error code."""
-        if code == errors.UNKNOWN_LEADER_EPOCH:  # the client would never believe a lower epoch
+        if code == errors.UNKNOWN_LEADER_EPOCH:  # the client would never accept a lower epoch
             self.cluster.metadata.topics.pop(tp.topic, None)
         return self.cluster.refusal(code, f"reading {tp}", "READ", "TOPIC", tp.topic)
 
@@ -298,7 +298,7 @@ class SourceClient:
                     if self.closed:
                         return
                     self.log.failure("a step of a mirror failed, and will be retried")
-                    delay = AFTER_BUG_S
+                    delay = RETRY_AFTER_CRASH_S
                 if delay is None or self.closed:
                     return
                 await pause(self._reactor, delay)

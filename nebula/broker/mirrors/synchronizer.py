@@ -49,7 +49,7 @@ PROMOTION_LEASE_S = 5.0
 """How long a request for a planned promotion holds.
 The command repeats it, so that the request does not outlive a killed command."""
 SETTLE_S = 12.0
-"""How long a verification repeats its comparison while the only obstacles are ones that pass by themselves."""
+"""How long a verification repeats its comparison while the only obstacles are transient."""
 
 
 @define(eq=False, repr=False, slots=False)
@@ -71,10 +71,10 @@ class MirrorSynchronizer:
         self._accepted: Collection[str] = ()
         self._verifications = 0
         """The number of verifications that wait for a round."""
-        self._forget()
+        self._reset()
         self._client.repeat(self._step)
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         self._mirror: SetMirror | None = None
         self._round_at = 0.0
         self._contact_at: float | None = None
@@ -89,7 +89,7 @@ class MirrorSynchronizer:
         self._latest.add("checking", "the source has not been examined yet")
 
     def _follow(self, mirror: SetMirror) -> None:
-        self._forget()
+        self._reset()
         self._mirror = mirror
         self._topic_copy = TopicCopy(
             mirror, self._client, self._cluster, self._clock, self._topics, self._peers, self._submit
@@ -133,44 +133,44 @@ class MirrorSynchronizer:
     async def _step(self) -> float:
         mirror = self._led_mirror()
         if mirror is None:
-            self._forget()
+            self._reset()
             return ROUND_S / 10
         is_new = mirror != self._mirror
         if is_new:
             self._follow(mirror)
         await self._losses.compare(partial(self._compare_partition, f"losses at {self._clock.wall_ms()}"))
         now = self._clock.seconds()
-        found = Comparison(now, is_complete=self._is_promoting or self._verifications > 0)
-        if not is_new and now - self._round_at < (PROMOTING_ROUND_S if found.is_complete else ROUND_S):
+        comparison = Comparison(now, is_complete=self._is_promoting or self._verifications > 0)
+        if not is_new and now - self._round_at < (PROMOTING_ROUND_S if comparison.is_complete else ROUND_S):
             return POLL_S
         try:
-            await self._round(mirror, found)
+            await self._round(mirror, comparison)
             self.error = ""
             self.succeeded_at = self._clock.seconds()
-            if self._is_promoting and NEEDS_FENCE in self._accepted and not found.blocking(self._accepted):
+            if self._is_promoting and NEEDS_FENCE in self._accepted and not comparison.blocking(self._accepted):
                 for topic in await unfenced_topics(self._client, [*self._topic_copy.configs]):  # as the last check
-                    found.add("fence", NOT_FENCED, topic)
-            if found.is_complete and self._is_promoting and not found.blocking(self._accepted):
-                self._latest = found
-                await self._promote(found)
+                    comparison.add("fence", NOT_FENCED, topic)
+            if comparison.is_complete and self._is_promoting and not comparison.blocking(self._accepted):
+                self._latest = comparison
+                await self._promote(comparison)
         except (NebulaError, TimeoutError) as error:
             self.error = describe_error(error)
             known = [each for each in self._latest.obstacles if each.kind in LASTING]
-            found = Comparison(now, found.is_complete, obstacles=known, notes=self._latest.notes)
-            found.add("checking" if isinstance(error, NotLeading) else "error", self.error)
-        self._latest = found
+            comparison = Comparison(now, comparison.is_complete, obstacles=known, notes=self._latest.notes)
+            comparison.add("checking" if isinstance(error, NotLeading) else "error", self.error)
+        self._latest = comparison
         self._round_at = self._clock.seconds()
         return POLL_S
 
-    async def _promote(self, found: Comparison) -> None:
+    async def _promote(self, comparison: Comparison) -> None:
         for command in await hold_commands(self._name, self._cluster, self._peers):
             await self._submit(command)
         if self._cluster.finalized(CHECKED_MIRRORS):
-            await self._submit(RecordPromotion(self._name, report=tuple(found.report(self._accepted))))
+            await self._submit(RecordPromotion(self._name, report=tuple(comparison.report(self._accepted))))
         else:
             await self._submit(PromoteMirror(self._name))
 
-    async def _round(self, mirror: SetMirror, found: Comparison) -> None:
+    async def _round(self, mirror: SetMirror, comparison: Comparison) -> None:
         """Copy and compare everything once."""
         metadata = self._client.cluster.metadata
         await self._client.refresh(None)
@@ -179,50 +179,50 @@ class MirrorSynchronizer:
             raise MirrorRefused(
                 f"the source's addresses now lead to the cluster {metadata.cluster_id}, not to {mirror.cluster_id}"
             )
-        sources = await self._topic_copy.copy(found, self._group_copy.retries.topics)
+        sources = await self._topic_copy.copy(comparison, self._group_copy.retries.topics)
         self.left_out = self._topic_copy.left_out
         self._promoted, self.switched_back = self._topic_copy.promoted, self._topic_copy.switched_back
         rows, logs = await self._peers.partitions(self._name)
         self._topic_copy.compaction.note_lags(rows, self._clock.seconds())
         if mirror.groups:
-            ends = {tp: row["end"] or 0 if row["state"] == "copying" else NOT_COPYING for tp, row in rows.items()}
+            ends = {tp: (row["end"] or 0) if row["state"] == "copying" else NOT_COPYING for tp, row in rows.items()}
             ends |= {tp: NOT_COPYING for tp in rows if tp.topic not in sources}
             own_id = self._peers.cluster_id
             taken_over = {name for name, each in self._topic_copy.configs.items() if each.promoted_from == own_id}
-            await self._group_copy.copy(ends, taken_over, found)
+            await self._group_copy.copy(ends, taken_over, comparison)
             if self._cluster.finalized(STANDBY):
-                await self._group_configs.copy(found)
+                await self._group_configs.copy(comparison)
         else:
-            found.notes.append("no group is copied, because --groups is empty")
+            comparison.notes.append("no group is copied, because --groups is empty")
         if mirror.access:
-            found.notes += await copy_quotas(self._name, self._client, self._cluster, self._submit)
+            comparison.notes += await copy_quotas(self._name, self._client, self._cluster, self._submit)
             if self._checks_acls():
                 if mirror.users:
-                    found.notes += await copy_users(self._name, self._client, self._cluster, self._submit)
-                found.notes += await copy_acls(self._name, self._client, self._cluster, self._submit)
+                    comparison.notes += await copy_users(self._name, self._client, self._cluster, self._submit)
+                comparison.notes += await copy_acls(self._name, self._client, self._cluster, self._submit)
             else:
                 what = "users and ACLs" if mirror.users else "ACLs"
-                found.notes.append(f"{what} are not copied, because this cluster does not authenticate clients")
-        found.notes += self._topic_copy.notes()
-        await self._check_visibility(mirror, found)
+                comparison.notes.append(f"{what} are not copied, because this cluster does not authenticate clients")
+        comparison.notes += self._topic_copy.notes()
+        await self._check_visibility(mirror, comparison)
         try:
-            source_ends = await self._logs.compare(sources, rows, logs, found)
-            self._group_copy.compare_ends(source_ends, found)
+            source_ends = await self._logs.compare(sources, rows, logs, comparison)
+            self._group_copy.compare_ends(source_ends, comparison)
         except ClientError as failed:
-            found.add("error", f"the source's ends are unknown: {describe_error(failed)}")
-        self._report_losses(rows, found)
+            comparison.add("error", f"the source's ends are unknown: {describe_error(failed)}")
+        self._report_losses(rows, comparison)
 
-    def _report_losses(self, rows: Mapping[TopicPartition, MirroredPartitionStatus], found: Comparison) -> None:
+    def _report_losses(self, rows: Mapping[TopicPartition, MirroredPartitionStatus], comparison: Comparison) -> None:
         state, accepted = self._cluster.state, self._accepted if self._is_promoting else ()
         for tp, group in self._raft_groups().items():
             losses = state.mirrors.losses.get(group, NO_LOSSES)
-            found.add_losses(tp, losses)
+            comparison.add_losses(tp, losses)
             if losses.tombstones:
                 end = rows[tp]["end"] if tp in rows else None
-                self._losses.report(state.topics.topics[tp.topic], tp, (end, losses.time_ms), found, accepted)
-        self._losses.end_round(found)
+                self._losses.report(state.topics.topics[tp.topic], tp, (end, losses.time_ms), comparison, accepted)
+        self._losses.end_round(comparison)
 
-    async def _check_visibility(self, mirror: SetMirror, found: Comparison) -> None:
+    async def _check_visibility(self, mirror: SetMirror, comparison: Comparison) -> None:
         """Report that the source may hide names. That is an obstacle if the mirror is to copy all of them.
 
         Each refusal is in the source's audit log, so periodic rounds ask only once.
@@ -232,13 +232,13 @@ class MirrorSynchronizer:
             ("group", "offsets", mirror.groups),
         ]
         for noun, kind, pattern in rows:
-            if pattern and (noun not in self._hides or (found.is_complete and self._hides[noun])):
+            if pattern and (noun not in self._hides or (comparison.is_complete and self._hides[noun])):
                 self._hides[noun] = await self._client.hides(noun)
             text = f"the source's user may not describe every {noun}, so some may be missing"
             if self._hides.get(noun) and pattern == ".*":
-                found.add(kind, text, "*")
+                comparison.add(kind, text, "*")
             elif self._hides.get(noun):
-                found.notes.append(text)
+                comparison.notes.append(text)
 
     def _raft_groups(self) -> dict[TopicPartition, GroupID]:
         return {
@@ -267,10 +267,16 @@ class MirrorSynchronizer:
             may_pass = kinds & {"checking", "fence"} or (kinds and kinds <= {*ACTIVITY, "failing"})
             if not may_pass or self._clock.seconds() >= until:
                 break
-        found = Comparison(latest.began_at, True, [*latest.compared], [*latest.obstacles], latest.notes)
+        comparison = Comparison(
+            latest.began_at,
+            is_complete=True,
+            compared=[*latest.compared],
+            obstacles=[*latest.obstacles],
+            notes=latest.notes,
+        )
         if records and "error" not in kinds:
-            await self._compare_records(job, found)
-        return {"report": found.report(accepted), "obstacles": found.blocking(accepted)}
+            await self._compare_records(job, comparison)
+        return {"report": comparison.report(accepted), "obstacles": comparison.blocking(accepted)}
 
     async def _next_comparison(self) -> Comparison:
         asked_at = self._clock.seconds()
@@ -290,13 +296,13 @@ class MirrorSynchronizer:
             result = await self._peers.ask_leader(group, poll_record_comparison, self._name, job, group)
         return result
 
-    async def _compare_records(self, job: str, found: Comparison) -> None:
+    async def _compare_records(self, job: str, comparison: Comparison) -> None:
         groups, compare = self._raft_groups(), partial(self._compare_partition, job)
         outcomes = await concurrently([partial(compare, group) for group in groups.values()], PARTITIONS_AT_ONCE)
         for tp, outcome in zip(groups, outcomes, strict=True):
             if isinstance(outcome, Exception):
-                found.add_partition("error", "records could not be compared", tp, describe_error(outcome))
+                comparison.add_partition("error", "records could not be compared", tp, describe_error(outcome))
             elif outcome[1]:
-                found.add_partition("records", "records differ", tp, outcome[1])
+                comparison.add_partition("records", "records differ", tp, outcome[1])
         counts = [outcome[0] for outcome in outcomes if not isinstance(outcome, Exception)]
-        found.compared.append(f"{format_count(sum(counts), 'record')} of {format_count(len(counts), 'partition')}")
+        comparison.compared.append(f"{format_count(sum(counts), 'record')} of {format_count(len(counts), 'partition')}")

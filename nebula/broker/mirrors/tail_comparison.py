@@ -83,8 +83,11 @@ class TailComparison:
                 raise Diverged(f"the source has another record at offset {record.offset}")
 
     def _add_hidden(self, header: Header) -> None:
-        """Compaction empties batches, but never puts a transaction marker or an aborted record in the place of
-        a committed one."""
+        """Compare a batch that consumers do not see.
+
+        Compaction empties batches, but never replaces a committed record with a transaction marker or an aborted
+        record.
+        """
         if header.count:
             self._decode()
             if taken := [offset for offset in self._expected if header.base_offset <= offset < header.end_offset]:
@@ -124,15 +127,15 @@ async def last_committed_batch(replica: Replica, start: Offset, below: Offset) -
     """The last batch with committed records. Logs are read forwards, so the search goes back in growing steps."""
     step = 1
     while below > start:
-        at = first = max(start, below - step)
-        found = None
-        while at < below:
-            batches, offsets = await read_committed(replica, at, below)
-            found = batches[-1][1] if batches else found
+        offset = first = max(start, below - step)
+        last_batch = None
+        while offset < below:
+            batches, offsets = await read_committed(replica, offset, below)
+            last_batch = batches[-1][1] if batches else last_batch
             first = min(first, offsets.start)
-            at = offsets.stop
-        if found is not None:
-            return found
+            offset = offsets.stop
+        if last_batch is not None:
+            return last_batch
         below = first
         step = min(2 * step, MAX_SEARCH_STEP)
     return None

@@ -45,7 +45,7 @@ from nebula.schemas.store import SCHEMAS_TOPIC
 from nebula.wire import errors
 
 CONFIGS_PER_ROUND = 200
-"""The number of mirrored topics whose configs a periodic round compares. Each has some forty."""
+"""The number of mirrored topics whose configs a periodic round compares. Each has about forty."""
 LOCAL_CONFIGS = re.compile(
     r"min\.insync\.replicas|unclean\.leader\..*|write\.caching|.*\.throttled\.replicas|remote\..*|local\.retention\..*"
     r"|nebula\.(mirror|mirror\.promotion|restoring|schedules\.unreconciled|tier\..*)"
@@ -57,6 +57,7 @@ UNTIERED = (
     f"If this cluster has a tier, set {TIERED}=true and the local.retention configs"
 )
 SET_FOR_TOPIC = 1
+"""The config source `DYNAMIC_TOPIC_CONFIG` of DescribeConfigs."""
 TIMESTAMP_DIFFERENCE = "message.timestamp.difference.max.ms"
 """Kafka's only limit for timestamps before 3.6. Until 4.0 it applies unless the two newer ones are set."""
 TIMESTAMP_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
@@ -64,7 +65,7 @@ TIMESTAMP_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.after.
 
 @dataclass(slots=True)
 class CopiedConfigs:
-    """The configs of a topic of the source, as this cluster takes them."""
+    """The configs of a source topic, converted for this cluster."""
 
     own: dict[str, str] = field(default_factory=dict)
     """The configs that are set on the topic. Limits that it inherits at the source become its own if the defaults here
@@ -84,24 +85,26 @@ class CopiedConfigs:
 
 def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str]) -> CopiedConfigs:
     """Convert the source's description of a topic. `defaults` are this cluster's."""
-    given = dict(described)
-    if (difference := given.pop(TIMESTAMP_DIFFERENCE, None)) is not None:
-        given |= {key: difference for key in TIMESTAMP_LIMITS if key not in given or given[key].value == str(INT64_MAX)}
-    promoted = given.pop(PROMOTED, None)
-    fence = given.pop(FENCED, None)  # it is not in `LOCAL_CONFIGS`, because an adopted topic must lose its own fence
-    given.pop(FENCED_BY, None)
+    configs = dict(described)
+    if (difference := configs.pop(TIMESTAMP_DIFFERENCE, None)) is not None:
+        configs |= {
+            key: difference for key in TIMESTAMP_LIMITS if key not in configs or configs[key].value == str(INT64_MAX)
+        }
+    promoted = configs.pop(PROMOTED, None)
+    fence = configs.pop(FENCED, None)  # it is not in `LOCAL_CONFIGS`, because an adopted topic must lose its own fence
+    configs.pop(FENCED_BY, None)
     copied = CopiedConfigs(promoted_from=(promoted and promoted.value) or "")
     copied.is_fenced = fence is not None and fence.value == "true"
-    copied.is_tiered = TIERED in given and given[TIERED].value == "true"
-    for key, config in given.items():
+    copied.is_tiered = TIERED in configs and configs[TIERED].value == "true"
+    for key, config in configs.items():
         is_own = config.source == SET_FOR_TOPIC
         if config.value is None or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
             continue
         value = config.value
         try:
-            value = find_definition(key).plain(nearest := _nearest(key, value))
-        except BadConfig as bad:
-            copied.notes.append(f"{key}={value} is not copied: {str(bad).rstrip('.')}")
+            value = find_definition(key).plain(nearest := _clamp(key, value))
+        except BadConfig as error:
+            copied.notes.append(f"{key}={value} is not copied: {str(error).rstrip('.')}")
         else:
             if nearest != config.value:
                 copied.notes.append(f"{key}={config.value} is copied as {value}, the nearest value that Nebula accepts")
@@ -112,8 +115,8 @@ def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str])
     return copied
 
 
-def _nearest(key: str, text: str) -> str:
-    """A whole number within its config's bounds. :raises BadConfig: there is no such config."""
+def _clamp(key: str, text: str) -> str:
+    """Clamp an integer to its config's bounds. :raises BadConfig: there is no such config."""
     definition = find_definition(key)
     with suppress(ValueError):
         if definition.type in ("int", "long") and not definition.low <= int(text) <= definition.high:
@@ -150,7 +153,7 @@ class TopicCopy:
         self._unrelated: dict[tuple[str, bytes], str] = {}
         """Why an existing topic cannot be adopted, by its id and that of the source's topic."""
 
-    async def copy(self, found: Comparison, retry_topics: Collection[str] = ()) -> dict[str, KnownTopic]:
+    async def copy(self, comparison: Comparison, retry_topics: Collection[str] = ()) -> dict[str, KnownTopic]:
         """Follow the source's metadata, which must be fresh. Return the source's topics that are mirrored.
 
         :param retry_topics: those of the copied queues, which need not match the pattern.
@@ -161,7 +164,7 @@ class TopicCopy:
             if (target_of(name) or not (known.internal or name in INTERNAL))
             and known.error != errors.UNKNOWN_TOPIC_OR_PARTITION
         }
-        here = self._cluster.state.topics.topics
+        local = self._cluster.state.topics.topics
         mirrored = self._mirrored(listing)
         self.configs = {name: each for name, each in self.configs.items() if name in mirrored}
         # Schedules follow their target, which stays mirrored when it no longer matches.
@@ -169,12 +172,12 @@ class TopicCopy:
         selected = (name for name, each in targets if self._matches(each) or each in mirrored or each in retry_topics)
         matching = [name for name in selected if self._filled_by(name) != self._name]
         marked = self._mirror.cluster_id or "unknown"
-        promoted = {name for name in matching if name in here and here[name].own.get(PROMOTED) == marked}
+        promoted = {name for name in matching if name in local and local[name].own.get(PROMOTED) == marked}
         grown = [
-            name for name in mirrored if missing_partitions(len(listing[name].leaders), len(here[name].partitions))
+            name for name in mirrored if missing_partitions(len(listing[name].leaders), len(local[name].partitions))
         ]
         unread = [name for name in mirrored if name not in self.configs]
-        due = [*self.configs][: None if found.is_complete else CONFIGS_PER_ROUND]
+        due = [*self.configs][: None if comparison.is_complete else CONFIGS_PER_ROUND]
         names = list(dict.fromkeys([*(name for name in matching if name not in promoted), *grown, *unread, *due]))
         load = count_leaderships(self._cluster.state)
         failed = dict[str, str]()
@@ -190,34 +193,34 @@ class TopicCopy:
             self.configs[name].error = failed[name]
         if promoted:
             text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
-            found.notes.append(f"{text}: {some(promoted)}")
-        self.promoted, self.switched_back = promoted, await self._compare_promoted(promoted, found)
+            comparison.notes.append(f"{text}: {some(promoted)}")
+        self.promoted, self.switched_back = promoted, await self._compare_promoted(promoted, comparison)
         if promoted.issuperset(matching) and not mirrored_topics(self._cluster.state.topics, self._name):
             nothing = f"no topic that the mirror may read at the source matches {self._mirror.topics!r}"
-            found.add(
+            comparison.add(
                 "topics", "every matching topic was promoted earlier, so none is mirrored" if promoted else nothing
             )
         fenced = [name for name, each in self.configs.items() if each.is_fenced]
-        if fenced and not found.is_complete:  # a promotion compares completely, and reports its own fence
-            found.notes.append(f"the source refuses producers while these topics have {FENCED}: {some(fenced)}")
+        if fenced and not comparison.is_complete:  # a promotion compares completely, and reports its own fence
+            comparison.notes.append(f"the source refuses producers while these topics have {FENCED}: {some(fenced)}")
         sources = self._mirrored(listing)
-        self._compare_topics(listing, sources, found)
-        self._note_leftovers(listing, sources, found)
-        self._note_schemas(listing, found)
+        self._compare_topics(listing, sources, comparison)
+        self._note_leftovers(listing, sources, comparison)
+        self._note_schemas(listing, comparison)
         return sources
 
-    def _note_schemas(self, listing: Mapping[str, KnownTopic], found: Comparison) -> None:
+    def _note_schemas(self, listing: Mapping[str, KnownTopic], comparison: Comparison) -> None:
         """Report a registry of the source that the pattern leaves out, unless some mirror copies it."""
-        source, here = listing.get(SCHEMAS_TOPIC), self._cluster.topic(SCHEMAS_TOPIC)
+        source, local = listing.get(SCHEMAS_TOPIC), self._cluster.topic(SCHEMAS_TOPIC)
         if source is None or self._matches(SCHEMAS_TOPIC):
             return
-        if here is None or MIRROR not in here.own or not is_same_topic(here.own, source.id):
-            found.notes.append(
+        if local is None or MIRROR not in local.own or not is_same_topic(local.own, source.id):
+            comparison.notes.append(
                 f"the source's schemas are not copied, because --topics does not match {SCHEMAS_TOPIC}. "
                 "A schema ID in a record may be unknown here, or belong to another schema"
             )
 
-    def _note_leftovers(self, listing: Collection[str], sources: Collection[str], found: Comparison) -> None:
+    def _note_leftovers(self, listing: Collection[str], sources: Collection[str], comparison: Comparison) -> None:
         """Name the fenced topics that only this cluster has, and such schedule topics of mirrored ones."""
         leftovers = [
             name
@@ -228,13 +231,13 @@ class TopicCopy:
         ]
         if leftovers:
             text = "topics exist only here, and stay as they are. If they were deleted at the source, delete them here"
-            found.notes.append(f"{text}: {some(leftovers)}")
+            comparison.notes.append(f"{text}: {some(leftovers)}")
 
-    async def _compare_promoted(self, promoted: set[str], found: Comparison) -> set[str]:
+    async def _compare_promoted(self, promoted: set[str], comparison: Comparison) -> set[str]:
         """Report and return the promoted topics that the source has taken over again.
         Their newer records are there, and are not copied."""
         order = sorted(promoted, key=lambda name: (name <= self._last_promoted, name))
-        names = order[: None if found.is_complete else CONFIGS_PER_ROUND]
+        names = order[: None if comparison.is_complete else CONFIGS_PER_ROUND]
         if len(names) < len(order):  # the next round continues here
             self._last_promoted = names[-1]
         switched_back = (self.switched_back & promoted).difference(names)
@@ -242,11 +245,11 @@ class TopicCopy:
         outcomes = await concurrently([partial(self._client.call, partial(describe, name)) for name in names])
         for name, described in zip(names, outcomes, strict=True):
             if isinstance(described, Exception):
-                found.add("topics", f"promoted earlier, and not compared ({describe_error(described)})", name)
+                comparison.add("topics", f"promoted earlier, and not compared ({describe_error(described)})", name)
             elif PROMOTED in described and described[PROMOTED].value == self._peers.cluster_id:
                 switched_back.add(name)
         for name in sorted(switched_back):
-            found.add("topics", "switched back to the source, and not mirrored without --readopt", name)
+            comparison.add("topics", "switched back to the source, and not mirrored without --readopt", name)
         return switched_back
 
     def _filled_by(self, name: str) -> str:
@@ -262,24 +265,26 @@ class TopicCopy:
         return {name: source for name, source in listing.items() if self._is_mirrored(source)}
 
     def _compare_topics(
-        self, listing: Mapping[str, KnownTopic], sources: Mapping[str, KnownTopic], found: Comparison
+        self, listing: Mapping[str, KnownTopic], sources: Mapping[str, KnownTopic], comparison: Comparison
     ) -> None:
         for name in self.left_out:
-            found.add("topics", "not mirrored", target_of(name) if target_of(name) in self.left_out else name, name)
+            comparison.add(
+                "topics", "not mirrored", target_of(name) if target_of(name) in self.left_out else name, name
+            )
         for topic in mirrored_topics(self._cluster.state.topics, self._name):
             copied = self.configs.get(topic.name)
             if topic.name not in sources:
                 text = "created again at the source" if topic.name in listing else "deleted or hidden at the source"
-                found.add("topics", text, topic.name)
+                comparison.add("topics", text, topic.name)
             elif copied is None:
-                found.add("checking", "configs are not compared yet", topic.name)
+                comparison.add("checking", "configs are not compared yet", topic.name)
             elif copied.error:
-                found.add("configs", f"not up to date ({copied.error})", topic.name)
+                comparison.add("configs", f"not up to date ({copied.error})", topic.name)
             else:
                 for key, value in inherited_differences(copied.decisive, topic.configs).items():
                     actual = effective_config(topic.configs, key)
-                    found.add("configs", f"{key} is {actual} here, and {value} at the source", topic.name)
-        found.compared.append(
+                    comparison.add("configs", f"{key} is {actual} here, and {value} at the source", topic.name)
+        comparison.compared.append(
             f"the retention, compaction, size and timestamp configs of {format_count(len(sources), 'topic')}"
         )
 
@@ -287,8 +292,8 @@ class TopicCopy:
         """The topics and configs that are left out. Topics with the same note share it."""
         topics: dict[str, list[str]] = {}
         for name, copied in self.configs.items():
-            here = self._cluster.topic(name)
-            is_untiered = copied.is_tiered and here is not None and not is_tiered(here.configs)
+            local = self._cluster.topic(name)
+            is_untiered = copied.is_tiered and local is not None and not is_tiered(local.configs)
             for note in (*copied.notes, *([UNTIERED] if is_untiered else [])):
                 topics.setdefault(note, []).append(name)
         left_out = [f"topic {name} is not mirrored: {why}" for name, why in self.left_out.items()]

@@ -102,7 +102,7 @@ class LocalLog(NamedTuple):
 
 
 class MirrorPeers(Protocol):
-    """The requests of a round to the nodes of this cluster."""
+    """The calls that a round makes to the nodes of this cluster."""
 
     @property
     def cluster_id(self) -> str:

@@ -10,7 +10,7 @@ from nebula.model import GroupID, Offset
 
 @peer_call("time", READ_ONLY, since=CLOCK_CHECKS)
 def read_wall_clock() -> float:
-    """The receiver's own time, in seconds since the epoch."""
+    """The receiver's wall-clock time, in seconds since the epoch."""
 
 
 @peer_call("ends", READ_ONLY)
@@ -30,4 +30,4 @@ def describe_group(name: str, /) -> DetailedGroupReport | None:
 
 @peer_call("current_group", READ_ONLY, since=CURRENT_LAG)
 def describe_group_now(name: str, /) -> DetailedGroupReport | None:
-    """A group that the receiver coordinates, with its lag at this moment."""
+    """A group that the receiver coordinates, with its lag measured for this call."""

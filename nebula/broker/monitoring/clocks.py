@@ -31,7 +31,7 @@ MAX_SKEW_S = 5.0
 POLL_INTERVAL_S, REPORT_BACKOFF_S = 10.0, 50.0
 """Seconds between requests to a node, and the additional seconds if it must send a whole node report."""
 RESPONSE_TIMEOUT_S = 4.0
-"""A slower response says too little about when the time was read."""
+"""The maximum round-trip time of a usable response. A slower one makes the offset too uncertain."""
 UNKNOWN_MS = 1 << 42
 """The clock uncertainty of a node that has heard from no peer yet: more than the time since 1970."""
 
@@ -54,22 +54,22 @@ class ClusterClock(NodeClock):
         """The origin of each other machine, sorted."""
         self._low, self._high = -math.inf, math.inf
         """A majority of machines has an origin of at least `_low`, and a majority has one of at most `_high`."""
-        self._alone = False
-        self._due: dict[NodeName, float] = {}
+        self._is_only_machine = False
+        self._next_poll_at: dict[NodeName, float] = {}
         self._own_origin = wall() - self._uptime_s()
-        self._eager_until = -math.inf
+        self._poll_every_tick_until = -math.inf
 
     def wall_ms(self) -> int:
-        own, uptime_s = self.wall_s(), self._uptime_s()
-        if own - uptime_s > self._high + MAX_SKEW_S:
-            own = uptime_s + self._high
-        elif own - uptime_s < self._low - MAX_SKEW_S:
-            own = uptime_s + self._low
-        return int(own * 1000)
+        now_s, uptime_s = self.wall_s(), self._uptime_s()
+        if now_s - uptime_s > self._high + MAX_SKEW_S:
+            now_s = uptime_s + self._high
+        elif now_s - uptime_s < self._low - MAX_SKEW_S:
+            now_s = uptime_s + self._low
+        return int(now_s * 1000)
 
     def doubt_ms(self) -> int:
         if not self._origins:
-            return 0 if self._alone else UNKNOWN_MS
+            return 0 if self._is_only_machine else UNKNOWN_MS
         origin = self.wall_ms() / 1000 - self._uptime_s()
         distances = sorted([0.0, *(abs(vote - origin) for vote in self._votes)])
         majority = distances[len(distances) // 2]
@@ -84,17 +84,17 @@ class ClusterClock(NodeClock):
     def tick(self, links: Links, nodes: Collection[NodeName]) -> None:
         """Request the time from those of `nodes` that are due."""
         now, origin = self.seconds(), self.wall_s() - self._uptime_s()
-        if abs(origin - self._own_origin) > MAX_SKEW_S:  # the others may be set about now, too
-            self._eager_until = now + POLL_INTERVAL_S
+        if abs(origin - self._own_origin) > MAX_SKEW_S:  # the other clocks may be corrected at the same time
+            self._poll_every_tick_until = now + POLL_INTERVAL_S
         self._own_origin = origin
         others = [name for name in nodes if machine_of(name) != self._machine]
-        self._alone = bool(nodes) and not others
+        self._is_only_machine = bool(nodes) and not others
         if removed := self._origins.keys() - others:
             self._origins = {name: origin for name, origin in self._origins.items() if name not in removed}
             self._update_bounds()
         for name in others:
-            if links.up(name) and (now >= self._due.get(name, now) or now < self._eager_until):
-                self._due[name] = now + POLL_INTERVAL_S
+            if links.up(name) and (now >= self._next_poll_at.get(name, now) or now < self._poll_every_tick_until):
+                self._next_poll_at[name] = now + POLL_INTERVAL_S
                 Deferred.fromCoroutine(self._measure(links, name))
 
     async def _measure(self, links: Links, name: NodeName) -> None:
@@ -105,14 +105,14 @@ class ClusterClock(NodeClock):
             if level >= CLOCK_CHECKS:
                 peer_time = await links.peer_calls.ask(name, read_wall_clock)
             elif level > FIRST:
-                self._due[name] += REPORT_BACKOFF_S
+                self._next_poll_at[name] += REPORT_BACKOFF_S
                 report = await links.peer_calls.ask(name, get_node_report, "", 0, 0, 0, 0)
                 peer_time = report["now"]["at"] + report["age"]
         except NebulaError:
             sent_at = -math.inf
         received_at = self._uptime_s()
         if received_at - sent_at > RESPONSE_TIMEOUT_S:
-            self._due[name] = self.seconds()
+            self._next_poll_at[name] = self.seconds()
         else:
             self._origins[name] = None if peer_time is None else peer_time - (sent_at + received_at) / 2
             self._update_bounds()
@@ -121,7 +121,7 @@ class ClusterClock(NodeClock):
         """The clock offset of each machine, from the worker node that responded last: another may have been down since
         before the clock was set.
         """
-        newest_last = sorted(self._origins.items(), key=lambda each: self._due.get(each[0], -math.inf))
+        newest_last = sorted(self._origins.items(), key=lambda each: self._next_poll_at.get(each[0], -math.inf))
         return {machine_of(name): origin for name, origin in newest_last if origin is not None}
 
     def _update_bounds(self) -> None:

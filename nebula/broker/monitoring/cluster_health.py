@@ -28,10 +28,10 @@ class ClusterAssessment:
     """Finds the nodes' states, the health problems and the lost partitions, and derives the verdict from them."""
 
     def __init__(self, snapshot: ClusterSnapshot, links: Links, since: Callable[[NodeName], float | None]) -> None:
-        """:param since: when gossip found out that a node is gone."""
+        """:param since: returns the time at which gossip reported a node as dead."""
         self._snapshot = snapshot
         self._links = links
-        self._since = since
+        self._down_since = since
 
     def assess_nodes(self) -> list[NodeAssessment]:
         """The state of each node of the cluster."""
@@ -75,7 +75,7 @@ class ClusterAssessment:
 
     def _missing_since(self, name: NodeName) -> float | None:
         """The time of the last contact with a node. Its report can be older, if the console was not in use."""
-        since = self._since(name)
+        since = self._down_since(name)
         silence = self._links.silence(name)  # infinite once the process has ended
         if since is None and silence is not None and silence < float("inf"):
             return round(time.time() - silence, 1)
@@ -95,7 +95,7 @@ class ClusterAssessment:
     def problems(self) -> list[HealthProblem]:
         """The nodes' health problems, without duplicates, the most urgent first.
         Earlier releases report only their disk usage."""
-        found: dict[tuple[str, str, str], HealthProblem] = {}
+        unique: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.reporting):
             gauges = self._snapshot.nodes[name].gauges
             node_problems = (
@@ -106,11 +106,10 @@ class ClusterAssessment:
             for each in (*node_problems, *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
                 if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
-                text = (
-                    "" if each["kind"] == ProblemKind.CLOCK else each["text"]
-                )  # each node measures a slightly different skew
-                found.setdefault((each["kind"], each["about"], text), each)
-        return sorted(found.values(), key=lambda each: (each["status"] != "bad", is_minor(each)))
+                # Each node measures a slightly different skew, so the texts of clock problems are not compared.
+                text = "" if each["kind"] == ProblemKind.CLOCK else each["text"]
+                unique.setdefault((each["kind"], each["about"], text), each)
+        return sorted(unique.values(), key=lambda each: (each["status"] != "bad", is_minor(each)))
 
     def lost(self) -> list[LostPartition]:
         """Find the leaderless partitions whose voters have no majority even when all nodes run."""
@@ -121,15 +120,15 @@ class ClusterAssessment:
             for name, info in snapshot.state.nodes.items()
             if name in hellos and hellos[name]["incarnation"] != info.incarnation
         }
-        found = []
+        partitions = []
         for group, health in sorted(snapshot.totals.offline.items()):
             rows = {
                 name: snapshot.nodes[name].replicas[group]
                 for name in snapshot.reporting
                 if group in snapshot.nodes[name].replicas
             }
-            found.append(lost_partition(health.expected, rows, unregistered))
-        return [each for each in found if each is not None]
+            partitions.append(lost_partition(health.expected, rows, unregistered))
+        return [each for each in partitions if each is not None]
 
     def verdict(
         self, nodes: Sequence[NodeAssessment], problems: Sequence[HealthProblem], lost: Sequence[LostPartition]
@@ -143,7 +142,7 @@ class ClusterAssessment:
 
     def _with_upgrade(self, result: Verdict) -> Verdict:
         """Mention a rolling upgrade in the verdict on a healthy cluster.
-        The status stays, for playbooks check it between nodes."""
+        The status does not change, because playbooks check it between nodes."""
         hellos = self._links.hellos()
         levels = {name: level_of(hellos[name]) for name in self._snapshot.state.nodes if name in hellos}
         levels[self._snapshot.me] = NEWEST

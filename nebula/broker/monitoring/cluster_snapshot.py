@@ -59,7 +59,7 @@ class ClusterSnapshot:
         """Update `nodes` from the cluster's list of nodes, and return their names."""
         names = sorted({self.me, *self.state.nodes}, key=lambda name: (self.id_of(name), name))
         self.nodes = {name: self.nodes.get(name) or NodeSnapshot(name) for name in names}
-        self.reporting = self.reporting.intersection(names)  # readers come before the next `reassess`
+        self.reporting = self.reporting.intersection(names)  # readers may run before the next `reassess`
         return names
 
     def id_of(self, name: NodeName) -> int:
@@ -91,16 +91,16 @@ class ClusterSnapshot:
             name for name, node in self.nodes.items() if node.is_current(now) and self._is_reachable(name)
         )
         to_assess = self._changed_groups()
-        known = self._assessed_with, self._reached_by_others, self._failures
+        previous_inputs = self._assessed_with, self._reached_by_others, self._failures
         self.reporting = self._assessed_with = reporting
         self._reached_by_others = frozenset(name for name in self.nodes.keys() - reporting if self.reached(name))
         self._failures = self._partial_failures()
-        if known != (reporting, self._reached_by_others, self._failures):
+        if previous_inputs != (reporting, self._reached_by_others, self._failures):
             to_assess = set(self.state.topics.by_group) | {CONTROLLER}
         for group in to_assess:
-            expected, before = self.expected(group), self.health.pop(group, None)
-            if before is not None:
-                self.totals.count(before, -1)
+            expected, previous = self.expected(group), self.health.pop(group, None)
+            if previous is not None:
+                self.totals.count(previous, -1)
             if expected is not None:
                 health = self.health[group] = self._assess(expected)
                 self.totals.count(health, 1)
@@ -127,18 +127,18 @@ class ClusterSnapshot:
 
     def _changed_groups(self) -> set[GroupID]:
         """The Raft groups with changed rows, or whose topics were created, changed or deleted."""
-        found: set[GroupID] = set()
+        changed: set[GroupID] = set()
         for node in self.nodes.values():
-            found |= node.changed
+            changed |= node.changed
             node.changed = set()
-        before, topics = self._topics, self.state.topics.topics
-        if before.keys() != topics.keys() or any(topics[name] is not topic for name, topic in before.items()):
-            for name in before.keys() | topics.keys():
-                if before.get(name) is not topics.get(name):
-                    both = (before.get(name), topics.get(name))
-                    found.update(info.group for topic in both if topic is not None for info in topic.partitions)
+        previous, topics = self._topics, self.state.topics.topics
+        if previous.keys() != topics.keys() or any(topics[name] is not topic for name, topic in previous.items()):
+            for name in previous.keys() | topics.keys():
+                if previous.get(name) is not topics.get(name):
+                    both = (previous.get(name), topics.get(name))
+                    changed.update(info.group for topic in both if topic is not None for info in topic.partitions)
             self._topics = dict(topics)
-        return found
+        return changed
 
     def expected(self, group: GroupID) -> ExpectedPartition | None:
         """A Raft group's partition and assigned replicas; None if it was deleted."""
@@ -146,25 +146,25 @@ class ClusterSnapshot:
             rows = (node.replicas.get(group) for node in self.nodes.values())
             hosts = max((row.voters for row in rows if row is not None), key=len, default=())
             return ExpectedPartition("controller", None, None, group, hosts)
-        found = self.state.topics.by_group.get(group)
-        if found is None:
+        tp = self.state.topics.by_group.get(group)
+        if tp is None:
             return None
-        name, index = found
+        name, index = tp
         topic = self.state.topics.topics[name]
         info = topic.partitions[index]
         min_isr = info.min_isr(int(effective_config(topic.configs, "min.insync.replicas")))
         return ExpectedPartition(f"{name}-{index}", name, index, group, info.hosts, info.settled, min_isr)
 
     def _assess(self, expected: ExpectedPartition) -> PartitionHealth:
-        rows, before = {}, {}
+        rows, previous_commits = {}, {}
         for name in self.reporting:
             node = self.nodes[name]
             row = node.replicas.get(expected.group)
             if row is not None:
                 rows[name] = row
                 if expected.group in node.previous_commits:
-                    before[name] = node.previous_commits[expected.group]
-        return assess_health(expected, self.reporting, rows, before, self._reached_by_others, self._failures)
+                    previous_commits[name] = node.previous_commits[expected.group]
+        return assess_health(expected, self.reporting, rows, previous_commits, self._reached_by_others, self._failures)
 
     # ── queries ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -176,17 +176,17 @@ class ClusterSnapshot:
         """The traffic of the given partitions, or of all user partitions, on one node or on all reachable ones. None if
         not known yet.
         """
-        found = [
+        node_rates = [
             self.nodes[name].rates
             for name in ([node] if node is not None else self.reporting)
             if name in self.reporting
         ]
-        known = [rates for rates in found if rates is not None]
+        known = [rates for rates in node_rates if rates is not None]
         if not known:
             return None
         if groups is None:
-            own = self.internal()
-            return total(rate for rates in known for group, rate in rates.items() if group not in own)
+            internal = self.internal()
+            return total(rate for rates in known for group, rate in rates.items() if group not in internal)
         return total(rates[group] for rates in known for group in groups if group in rates)
 
     def internal(self) -> set[GroupID]:

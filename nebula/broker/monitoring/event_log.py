@@ -53,7 +53,10 @@ class EventLog:
         cause: str | None = None,
         silence_s: float | None = None,
     ) -> None:
-        """:param silence_s: the time since a lost leader's last message; infinite if its process has ended."""
+        """Record an event, and pass it to the listeners.
+
+        :param silence_s: the time since a lost leader's last message; infinite if its process has ended.
+        """
         self._serial += 1
         event: Event = {
             "id": self._serial,
@@ -81,7 +84,7 @@ class EventLog:
                 self.log.failure("an event listener failed, and was removed")
 
     def listen(self, listener: Callable[[Event], None]) -> Callable[[], None]:
-        """Call `listener` with every event from now on, until what this returns is called."""
+        """Call `listener` with each new event. Return a function that unsubscribes it."""
         self._listeners.append(listener)
 
         def stop() -> None:

@@ -24,9 +24,9 @@ from nebula.cluster.groups.share import ShareGroup
 from nebula.errors.words import format_count, format_duration
 
 HEARTBEAT_OVERDUE_S = 10.0
-"""Seconds of silence after which a member is reported. Clients send a heartbeat every three."""
+"""Seconds without a heartbeat after which a member is reported. Clients send one every three seconds."""
 STALLED_S = 60.0
-"""Seconds after which an offset that does not move is reported. Clients commit every five."""
+"""Seconds after which an offset that does not move is reported. Clients commit every five seconds."""
 LAG_TIMEOUT_S = 0.2
 """Seconds to wait for the current lag. A hung leader must not delay the rest of this node's report."""
 MAX_LAG_AGE_ROUNDS = 2
@@ -54,28 +54,28 @@ class GroupReports:
     async def rows(self, pace: Pace) -> dict[str, GroupReport]:
         await self._lag.settled(LAG_TIMEOUT_S)
         self.tick()
-        found: dict[str, GroupReport] = {}
+        reports: dict[str, GroupReport] = {}
         idle: dict[str, tuple[object, GroupReport]] = {}
         measured = self._latest
         for shard in self._coordinators.shards():
             for name, group in list(shard.groups.items()):
-                partition_lags, known = await self._paced_lags(group, pace), self._idle.get(name)
+                partition_lags, cached = await self._paced_lags(group, pace), self._idle.get(name)
                 inputs = group.state, group.generation, len(group.offsets), partition_lags
-                if not group.members and known is not None and known[0] == inputs:
-                    found[name], cost_us = known[1], PARTITION_COST_US
+                if not group.members and cached is not None and cached[0] == inputs:
+                    reports[name], cost_us = cached[1], PARTITION_COST_US
                 else:
-                    found[name] = {
+                    reports[name] = {
                         **self._figures(group, partition_lags, partition_lags),
                         "members": len(group.members),
                         "partitions": len(partition_lags),
                     }
                     cost_us = GROUP_COST_US
                 if not group.members:
-                    idle[name] = inputs, found[name]
+                    idle[name] = inputs, reports[name]
                 if pace.spend(cost_us + PARTITION_COST_US * len(partition_lags)):
                     await pace.rest()
         self._idle = idle if measured is self._latest else {}
-        return found
+        return reports
 
     def tick(self) -> None:
         """Add the lag to the history, if it was measured since the last call."""
@@ -103,11 +103,11 @@ class GroupReports:
         measured = self._measured_lags(group)
         if len(measured) <= LAGS_PER_STEP or isinstance(group, ShareGroup):
             return _updated_lags(group, measured)
-        found = []
+        lags = []
         async for first in pace.through(range(0, len(measured), LAGS_PER_STEP), PARTITION_COST_US * LAGS_PER_STEP):
-            found += _updated_lags(group, measured[first : first + LAGS_PER_STEP])
+            lags += _updated_lags(group, measured[first : first + LAGS_PER_STEP])
         await pace.rest()
-        return found
+        return lags
 
     def _figures(
         self, group: AnyGroup, partition_lags: list[PartitionLag], measured: list[PartitionLag]
@@ -229,9 +229,9 @@ class GroupReports:
         description = self._coordinators.portrait(group.name) or {}
         return {
             **self._figures(group, partition_lags, self._partition_lags(group)),
-            "members": [_member(row, assignments[row["member"]], member_lags) for row in description["members"]],
+            "members": [_member_row(row, assignments[row["member"]], member_lags) for row in description["members"]],
             "partitions": [
-                _partition(each, committed.get(each), lags.get(each), owners.get(each), ends.get(each))
+                _partition_row(each, committed.get(each), lags.get(each), owners.get(each), ends.get(each))
                 for each in sorted({*committed, *owners, *lags})
             ],
             "rebalances": description["rebalances"],
@@ -247,14 +247,14 @@ def _updated_lags(group: AnyGroup, measured: list[PartitionLag]) -> list[Partiti
     if isinstance(group, ShareGroup):
         partitions = group.partitions
         return [each for each in measured if (each.topic, each.partition) in partitions or each.committed == UNSTARTED]
-    found = []
+    lags = []
     for each in measured:
         committed = group.offsets.get((each.topic, each.partition))
         if committed is not None:
-            found.append(each if committed.offset == each.committed else _with_commit(each, committed.offset))
+            lags.append(each if committed.offset == each.committed else _with_commit(each, committed.offset))
         elif each.committed == UNSTARTED:
-            found.append(each)
-    return found
+            lags.append(each)
+    return lags
 
 
 def _owners(assignments: Mapping[str, Mapping[str, list[int]]]) -> dict[tuple[str, int], str]:
@@ -286,8 +286,8 @@ def _assigned_member_problem(group: AssignedGroup[Any, Any, Any], now: float) ->
     return None
 
 
-def _is_stalled(each: PartitionLag) -> bool:
-    return bool(each.lock_limit) or each.stalled_s >= STALLED_S
+def _is_stalled(lag: PartitionLag) -> bool:
+    return bool(lag.lock_limit) or lag.stalled_s >= STALLED_S
 
 
 def _describe_stall(partition_lags: Iterable[PartitionLag], measured_ms: int) -> str | None:
@@ -336,7 +336,7 @@ def _with_commit(lag: PartitionLag, committed: int) -> PartitionLag:
     )
 
 
-def _member(
+def _member_row(
     member: dict[str, Any], assignment: dict[str, list[int]], lags: Mapping[tuple[str, int], PartitionLag]
 ) -> MemberRow:
     """The row of a member with its partitions. `member` is its entry in the group's description."""
@@ -360,7 +360,7 @@ def _member(
     }
 
 
-def _partition(
+def _partition_row(
     tp: tuple[str, int], committed: int | None, lag: PartitionLag | None, member: str | None, end: int | None = None
 ) -> GroupPartition:
     return {

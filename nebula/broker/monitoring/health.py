@@ -34,8 +34,10 @@ ELECTION_S = 2.0
 """Seconds for the election of a hung leader's successor."""
 POLL_INTERVAL_S = 0.05
 CHECK_COST_US = 1
-"""The work units of checking one replica.
-It really takes longer, but a starting node has few reactor turns to spare."""
+"""The cost of checking one replica, in units of `Pace`.
+
+It is understated on purpose, because a starting node has few reactor turns to spare.
+"""
 LOST_DISK = "its disk is new, and the vote belongs to the old disk"
 REPLACED = "it no longer leads them"
 ISOLATED = "this node is cut off from the majority"
@@ -92,7 +94,7 @@ class Health:
 
     def _unreachable_partitions(self) -> Iterator[str]:
         """Yield the topic of each partition whose replicas are all on unreachable nodes,
-        for no node with a replica reports those."""
+        because no node with a replica reports those."""
         state = self._cluster.state
         down = {name for name in state.nodes if not self._cluster.is_there(name)}
         if not down or not self._cluster.caught_up:
@@ -210,13 +212,13 @@ class Health:
         than it seems, and could lose their majority if another node were stopped.
         """
         node, controller = self._cluster.me.node, self._replicas.groups.get(CONTROLLER)
-        found: list[tuple[GroupID, str]] = []
+        non_voting: list[tuple[GroupID, str]] = []
         if (
             controller is not None
             and node in {voter.node for voter in controller.members.voters}
             and self._non_voting_reason(CONTROLLER)
         ):
-            found.append((CONTROLLER, controller.name))
+            non_voting.append((CONTROLLER, controller.name))
         pace = Pace(Turns(self._clock))
         for name, topic in list(self._cluster.state.topics.topics.items()):
             async for index, info in pace.through(enumerate(topic.partitions), CHECK_COST_US):
@@ -225,16 +227,16 @@ class Health:
                     and self._non_voting_reason(info.group)
                     and self._cluster.topic(name) is not None
                 ):
-                    found.append((info.group, f"{name}-{index}"))
-        return found
+                    non_voting.append((info.group, f"{name}-{index}"))
+        return non_voting
 
     def _describe_non_voting(self, non_voting: list[tuple[GroupID, str]]) -> list[str]:
         """Describe the unready replicas, grouped by reason."""
-        found: dict[str, list[str]] = {}
+        by_reason: dict[str, list[str]] = {}
         for group, name in non_voting:
-            found.setdefault(self._non_voting_reason(group), []).append(name)
-        found.pop("", None)
-        return [f"{why}: {_abbreviate(rows)}" for why, rows in sorted(found.items())]
+            by_reason.setdefault(self._non_voting_reason(group), []).append(name)
+        by_reason.pop("", None)
+        return [f"{why}: {_abbreviate(rows)}" for why, rows in sorted(by_reason.items())]
 
     def _non_voting_reason(self, group: GroupID) -> str:
         """Why a replica does not count; empty if it does."""
@@ -326,8 +328,8 @@ class Health:
         unresponsive: dict[NodeName, str] = {}
         for leader, groups in by_leader.items():
             try:
-                asked = self._links.peer_calls.ask(leader, get_high_watermarks, groups)
-                response = await self._while_leading(leader, groups, asked)
+                call = self._links.peer_calls.ask(leader, get_high_watermarks, groups)
+                response = await self._while_leading(leader, groups, call)
             except NebulaError as error:
                 unresponsive[leader] = str(error)
             except CancelledError:

@@ -39,7 +39,7 @@ from nebula.model import NodeName, Offset, TopicPartition
 from nebula.records.letters import resend_group
 
 MAX_PROBLEMS_PER_KIND, MAX_EXAMINED_PROBLEMS = 20, 200
-"""The problems of one check that a node lists, and those from which it chooses them. The others are counted."""
+"""The maximum number of problems that one check lists, and that it examines. Unlisted ones are only counted."""
 CHECK_INTERVAL_S = 10.0
 DISK_WARNING_RATIO = 0.9
 """The disk usage from which a disk counts as filling up."""
@@ -84,8 +84,8 @@ def disk_usage_problems(
     """Yield a problem if the disk is filling up."""
     used = 1 - free / max(1, size)
     if used >= DISK_WARNING_RATIO or full_in_s < FULL_SOON_S:
-        pace = f": at this rate it will be full in {format_duration(full_in_s)}" if full_in_s < FULL_SOON_S else ""
-        text = f"The disk of {node} ({used:.0%}) is filling up{pace}."
+        forecast = f": at this rate it will be full in {format_duration(full_in_s)}" if full_in_s < FULL_SOON_S else ""
+        text = f"The disk of {node} ({used:.0%}) is filling up{forecast}."
         yield health_problem(ProblemKind.DISK, node, text, MAKE_DISK_SPACE)
 
 
@@ -96,12 +96,12 @@ def rejected_peers(rejections: Iterable[tuple[NodeName, str, str]]) -> Iterator[
 
 def _limit_problems(problems: Iterable[HealthProblem], node: NodeName) -> list[HealthProblem]:
     """The first problems of a check, or else its worst ones and, for each kind, one that counts the others."""
-    found = list(islice(problems, MAX_EXAMINED_PROBLEMS))
-    if len(found) <= MAX_PROBLEMS_PER_KIND:
-        return found
-    at_least = "at least " if len(found) == MAX_EXAMINED_PROBLEMS else ""
-    found.sort(key=lambda each: (each["status"] != "bad", each.get("minor", False)))
-    listed, others = found[:MAX_PROBLEMS_PER_KIND], found[MAX_PROBLEMS_PER_KIND:]
+    examined = list(islice(problems, MAX_EXAMINED_PROBLEMS))
+    if len(examined) <= MAX_PROBLEMS_PER_KIND:
+        return examined
+    at_least = "at least " if len(examined) == MAX_EXAMINED_PROBLEMS else ""
+    examined.sort(key=lambda each: (each["status"] != "bad", each.get("minor", False)))
+    listed, others = examined[:MAX_PROBLEMS_PER_KIND], examined[MAX_PROBLEMS_PER_KIND:]
     for kind, count in Counter(each["kind"] for each in others).items():
         worst = next(each for each in others if each["kind"] == kind)
         text = f"{node} has {at_least}{format_count(count, 'more problem')} of the kind {kind!r}."
@@ -164,7 +164,7 @@ class HealthChecks:
         now = self._clock.seconds()
         if now >= self._next_check_at:
             self._next_check_at = now + CHECK_INTERVAL_S
-            with suppress(OSError):  # a disk that fails ends the node at its next write
+            with suppress(OSError):  # a failed disk stops the node at its next write
                 self._free_space_history.append((now, self._room()[0]))
             Deferred.fromCoroutine(self.scan_open_transactions())
 
@@ -190,7 +190,7 @@ class HealthChecks:
 
     def all(self) -> list[HealthProblem]:
         """All current health problems."""
-        kinds = (
+        checks = (
             self._fitness,
             self._expiring_certificates,
             self._clocks,
@@ -206,7 +206,7 @@ class HealthChecks:
             self._event_loop_stalls,
             *self._others(),
         )
-        return [problem for kind in kinds for problem in _limit_problems(kind(), self._me)]
+        return [problem for check in checks for problem in _limit_problems(check(), self._me)]
 
     def samples(self) -> Iterator[Sample]:
         """Metrics: one series per problem, and the values that the checks use."""
@@ -232,17 +232,17 @@ class HealthChecks:
 
     def _expiring_certificates(self) -> Iterator[HealthProblem]:
         now = self._now()
-        for own in self._certificates():
-            for certificate, end in own.ends.items():
+        for certificates in self._certificates():
+            for certificate, end in certificates.ends.items():
                 if end - now < EXPIRY_WARNING_PERIOD:
                     left, day = format_duration(abs((end - now).total_seconds())), f"{end:%Y-%m-%d %H:%M} UTC"
-                    how = (
+                    expiry = (
                         f"expired {left} ago, at {day}, so clients reject it"
                         if end < now
                         else f"expires in {left}, at {day}"
                     )
-                    text = f"The certificate of {self._me} for {name_of(certificate)} {how}."
-                    advice = f"Replace {own.location} on {self._me}. No restart is needed."
+                    text = f"The certificate of {self._me} for {name_of(certificate)} {expiry}."
+                    advice = f"Replace {certificates.location} on {self._me}. No restart is needed."
                     yield health_problem(ProblemKind.CERTIFICATE, self._me, text, advice, bad=end < now)
 
     def _clocks(self) -> Iterator[HealthProblem]:
@@ -326,10 +326,10 @@ class HealthChecks:
         (free, size), now = self._room(), self._clock.seconds()
         if not free:
             return iter(())  # the fitness table has the cause: no bytes, or no inodes
-        began, before = self._free_space_history[0] if self._free_space_history else (now, free)
-        shrinks = now - began >= MIN_FILL_RATE_WINDOW_S and free < before
+        sampled_at, earlier_free = self._free_space_history[0] if self._free_space_history else (now, free)
+        shrinks = now - sampled_at >= MIN_FILL_RATE_WINDOW_S and free < earlier_free
         return disk_usage_problems(
-            self._me, free, size, free * (now - began) / (before - free) if shrinks else FULL_SOON_S
+            self._me, free, size, free * (now - sampled_at) / (earlier_free - free) if shrinks else FULL_SOON_S
         )
 
     def _corrupt_replicas(self) -> Iterator[HealthProblem]:
@@ -342,12 +342,12 @@ class HealthChecks:
             )
 
     def full_in_s(self, since: float) -> float | None:
-        """Seconds until the disk is full, at its pace since a moment; None if it does not fill up."""
+        """Seconds until the disk is full, at its fill rate since the time `since`; None if it is not filling up."""
         free, now = self._room()[0], self._clock.seconds()
-        began, before = next(
+        sampled_at, earlier_free = next(
             (each for each in self._free_space_history if each[0] >= since - CHECK_INTERVAL_S), (now, free)
         )
-        return free * (now - began) / (before - free) if before > free else None
+        return free * (now - sampled_at) / (earlier_free - free) if earlier_free > free else None
 
     def _inactive_groups(self) -> Iterator[HealthProblem]:
         lags = {name: lag.partitions for name, lag in self._lag.by_group().items() if lag.seconds >= UNREAD_S}

@@ -62,7 +62,7 @@ def row_of(replica: Replica) -> ReplicaRow:
 
 
 class NodeReporter:
-    """Serves `get_node_report`."""
+    """Scans this node's replicas and groups, and serves the peer call `get_node_report`."""
 
     def __init__(
         self,
@@ -163,10 +163,10 @@ class NodeReporter:
                 await pace.rest()
         self._dormant = dormant
         self._replica_rows.retain(replicas)
-        found = await self._groups(pace)
-        async for name, row in pace.through(found.items(), 2):
+        group_reports = await self._groups(pace)
+        async for name, row in pace.through(group_reports.items(), 2):
             self._group_rows.put(name, row)
-        self._group_rows.retain(found)
+        self._group_rows.retain(group_reports)
         if self._replica_rows.purge_tombstones() | self._group_rows.purge_tombstones():
             self.session_id = uuid.uuid4().hex[:12]  # all requesters get a full report
         self._scanned_gauges = self._gauges()
@@ -193,10 +193,10 @@ class VersionedRows(Generic[K, V]):
 
     def put(self, key: K, row: V) -> None:
         """Keep `row`, and count it as a change if it differs from the one before."""
-        known = self._rows.get(key)
-        if known is None or known[1] != row:
+        previous = self._rows.get(key)
+        if previous is None or previous[1] != row:
             self.serial += 1
-            self._rows.pop(key, None)  # so that the rows stand in the order of their changes
+            self._rows.pop(key, None)  # keeps the rows in the order of their changes
             self._rows[key] = self.serial, row
             self._tombstones.pop(key, None)
 
@@ -209,10 +209,10 @@ class VersionedRows(Generic[K, V]):
 
     def purge_tombstones(self) -> bool:
         """Drop the tombstones if there are too many. Return True if so: readers must then start again."""
-        many = len(self._tombstones) > len(self._rows) + SPARE_TOMBSTONES
-        if many:
+        has_too_many = len(self._tombstones) > len(self._rows) + SPARE_TOMBSTONES
+        if has_too_many:
             self._tombstones.clear()
-        return many
+        return has_too_many
 
     def since(self, serial: int, limit: int) -> tuple[int, list[V], list[K]]:
         """The next request's serial number, the first `limit` rows changed after `serial`, and the deleted keys."""

@@ -34,7 +34,7 @@ def total(rates: Iterable[Rate]) -> Rate:
 
 
 def replica_row(row: Sequence[object]) -> ReplicaRow:
-    """A row as it comes from JSON, where tuples are lists. A node of an older version may leave out the last fields."""
+    """Convert a row from JSON, where tuples are lists. A node of an older version may omit the last fields."""
     fields: list[Any] = [tuple(each) if type(each) is list else each for each in row]
     fields[_MATCHES] = tuple(map(tuple, fields[_MATCHES]))
     return ReplicaRow(*cast(ReplicaRow, fields))
@@ -84,7 +84,10 @@ class NodeSnapshot:
 
     @property
     def limits(self) -> NodeLimits:
-        """How far the other nodes can count on this one. Releases up to 0.4.0 report only the state of their disks."""
+        """The effects of this node's faults on the others.
+
+        Releases up to 0.4.0 report only the state of their disks.
+        """
         if "limits" in self.gauges:
             storage, accepts_writes, remedy = self.gauges["limits"]
             return NodeLimits(Storage(storage), accepts_writes, remedy)
@@ -119,13 +122,13 @@ class NodeSnapshot:
         for name in removed:
             self.groups.pop(name, None)
 
-    def _begin_scan(self, report: NodeReport, at: float, same_session: bool) -> None:
+    def _begin_scan(self, report: NodeReport, scanned_at: float, same_session: bool) -> None:
         """Begin to apply a new scan. Rates and histograms need an earlier scan of the same session."""
         self.changed |= self.previous_commits.keys()  # whether a replica is in sync depends on these
         self.previous_commits = {}
         self.histograms = {}
         if same_session:
-            self._scan_interval_s, self.rates = at - self.reported_at, {}
+            self._scan_interval_s, self.rates = scanned_at - self.reported_at, {}
             for name, counts in report["now"]["histograms"].items():
                 previous = self.gauges["histograms"][name]
                 self.histograms[name] = [new - old for new, old in zip(counts, previous, strict=True)]
@@ -133,7 +136,7 @@ class NodeSnapshot:
             self._scan_interval_s, self.rates = 0.0, None
         self.gauges = report["now"]
         self._scan = report["look"]
-        self.reported_at = at
+        self.reported_at = scanned_at
 
     def _apply_replicas(self, serial: int, rows: list[Sequence[object]], removed: list[GroupID]) -> None:
         self._replica_serial = serial
@@ -153,7 +156,7 @@ class NodeSnapshot:
 
 
 def per_s(rate: Rate | None, column: int) -> float | None:
-    """One number of a rate, as the API has it."""
+    """One field of a rate, rounded for the HTTP API."""
     return None if rate is None else round(rate[column], 1)
 
 
@@ -161,4 +164,4 @@ def _rate(old: ReplicaRow, row: ReplicaRow, seconds: float) -> Rate | None:
     if seconds <= 0 or (old.published, old.read) == (row.published, row.read):
         return None
     pairs = zip((*row.published, *row.read), (*old.published, *old.read), strict=True)
-    return Rate(*(max(0.0, (new - was) / seconds) for new, was in pairs))  # opened again, a replica counts from 0
+    return Rate(*(max(0.0, (new - previous) / seconds) for new, previous in pairs))  # a reopened replica counts from 0

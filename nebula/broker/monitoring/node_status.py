@@ -1,4 +1,4 @@
-"""A node's figures and settings, which its report has beside the replicas and groups."""
+"""The settings and gauges in a node's report."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from nebula.platforms import own_resident_bytes
 def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str = "") -> NodeFacts:
     """The facts that are constant while the process runs. `addresses` are those for clients."""
     shadowed = {ALIASES[name] for name in settings.given & ALIASES.keys()}  # shown as the operator spelled them
-    given = {name: _shown(settings, ALIASES.get(name, name)) for name in settings.given - shadowed}
+    given = {name: _display_value(settings, ALIASES.get(name, name)) for name in settings.given - shadowed}
     shared = (each.name for each in SETTABLE if each.name not in PER_NODE_SETTINGS)
     return {
         "version": __version__,
@@ -41,9 +41,8 @@ def constant_facts(settings: NodeSettings, addresses: list[str], fast_path: str 
         "address": text_of((settings.host, settings.port)),
         "client_addresses": addresses,
         "settings": {name: text for name, text in sorted(given.items()) if name != "node"},
-        "all": {
-            DEPRECATED_NAMES.get(name, name): _shown(settings, name) for name in shared
-        },  # the names that all releases use
+        # The deprecated names are those that all releases know.
+        "all": {DEPRECATED_NAMES.get(name, name): _display_value(settings, name) for name in shared},
     }
 
 
@@ -62,12 +61,12 @@ PER_NODE_SETTINGS = {
 """Settings that are meant to differ between nodes."""
 
 
-def _shown(settings: NodeSettings, name: str) -> str:
+def _display_value(settings: NodeSettings, name: str) -> str:
     """The text of a setting. A join token is hidden, because it lets its holder obtain the cluster secret."""
-    return "(hidden)" if name == "join" and settings.join else _text(getattr(settings, name))
+    return "(hidden)" if name == "join" and settings.join else _format_value(getattr(settings, name))
 
 
-def _text(value: object) -> str:
+def _format_value(value: object) -> str:
     if isinstance(value, tuple):
         return " ".join(map(str, value))
     if isinstance(value, Mapping):

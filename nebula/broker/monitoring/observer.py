@@ -47,8 +47,10 @@ class Observer(ReplicaListener):
     # ── events ────────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
-        term, old, leader = replica.term, before[1], replica.leader
-        kind = "leaderless" if leader is None else "elected" if replica.leads else "follows"
+        _old_term, old = before
+        term, leader = replica.term, replica.leader
+        kind_with_leader = "elected" if replica.leads else "follows"
+        kind = "leaderless" if leader is None else kind_with_leader
         silence = self._silence(old.node) if old is not None and leader is None else None
         self.events.emit(
             "raft",
@@ -69,12 +71,12 @@ class Observer(ReplicaListener):
             return f"the process of {name} has ended"
         return None if silence is None else f"{silence:.3f} s since {name} was heard"
 
-    def gossiped(self, name: NodeName, what: str) -> None:
-        """Gossip reports a change of a member."""
-        self.events.emit("gossip", what, to=name)
+    def gossiped(self, name: NodeName, change: str) -> None:
+        """Emit the event for a change of a gossip member."""
+        self.events.emit("gossip", change, to=name)
 
     def rebalanced(self, rebalance: Rebalance) -> None:
-        """A consumer group's rebalance begins, or is over."""
+        """Emit the event for the start or the end of a consumer group's rebalance."""
         is_finished, generation = rebalance.over is not None, rebalance.generation
         self.events.emit(
             "group",

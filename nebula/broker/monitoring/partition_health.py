@@ -121,8 +121,8 @@ class PartitionTotals:
     def count(self, health: PartitionHealth, sign: int) -> None:
         """Add a partition's health to the totals (`sign` 1), or subtract its earlier health (-1)."""
         group = health.expected.group
-        counts = 0 if health.internal else sign
-        self.states[health.state] += counts
+        increment = 0 if health.internal else sign
+        self.states[health.state] += increment
         for listed in (self.offline, self.at_min_isr, self.without_redundancy):
             listed.pop(group, None)
         if health.leader is None:
@@ -130,7 +130,7 @@ class PartitionTotals:
             if sign > 0:
                 self.offline[group] = health
             return
-        self.leads[health.leader] += counts
+        self.leads[health.leader] += increment
         if health.spare <= 0 or any(health.failures):
             needed = [name for name in health.involved if not health.is_safe_without([name])]
             for name in needed:
@@ -155,7 +155,7 @@ def assess_health(
     :param reached_by_others: the nodes that this node cannot reach, but others can.
     """
     claims = tuple(
-        sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda c: -c[1])
+        sorted(((name, row.term) for name, row in rows.items() if row.role == "leader"), key=lambda claim: -claim[1])
     )
     if not claims:
         indirect = _from_followers(expected, rows, previous_commits, reached_by_others)
@@ -166,7 +166,18 @@ def assess_health(
         voters = max((row.voters for row in rows.values()), key=len, default=expected.hosts)
         is_unopened = bool(expected.hosts) and all(name in reporting for name in expected.hosts)
         state: PartitionState = "leaderless" if rows or is_unopened else "silent"
-        return PartitionHealth(expected, state, None, None, (), None, None, None, frozenset(), len(voters))
+        return PartitionHealth(
+            expected,
+            state,
+            leader=None,
+            term=None,
+            claims=(),
+            commit=None,
+            start=None,
+            nbytes=None,
+            isr=frozenset(),
+            voters=len(voters),
+        )
     leader, term = claims[0]
     row = rows[leader]
     required_offset = previous_commits.get(leader, row.commit)
@@ -177,20 +188,20 @@ def assess_health(
         if name in rows and rows[name].is_intact and matches.get(name, -1) >= required_offset
     )
     isr = failures.reached_by(leader, in_sync)
-    state = _state(expected, reporting, isr, len(claims))
+    state = _partition_state(expected, reporting, isr, len(claims))
     return PartitionHealth(
         expected,
         state,
-        leader,
-        term,
-        claims,
-        row.commit,
-        row.start,
-        row.nbytes,
-        isr,
-        len(row.voters),
-        row.newest_ms,
-        failures,
+        leader=leader,
+        term=term,
+        claims=claims,
+        commit=row.commit,
+        start=row.start,
+        nbytes=row.nbytes,
+        isr=isr,
+        voters=len(row.voters),
+        newest_ms=row.newest_ms,
+        failures=failures,
     )
 
 
@@ -206,26 +217,26 @@ def _from_followers(
         return None
     newest, required_offset = rows[name], previous_commits.get(name, rows[name].commit)
     leader = newest.follows
-    follow = {
+    followers = {
         name for name, row in rows.items() if row.follows == leader and row.is_intact and row.end >= required_offset
     }
-    isr = frozenset({leader, *follow}.intersection(newest.voters))
+    isr = frozenset({leader, *followers}.intersection(newest.voters))
     return PartitionHealth(
         expected,
         "silent",
-        leader,
-        newest.term,
-        (),
-        newest.commit,
-        newest.start,
-        newest.nbytes,
-        isr,
-        len(newest.voters),
-        newest.newest_ms,
+        leader=leader,
+        term=newest.term,
+        claims=(),
+        commit=newest.commit,
+        start=newest.start,
+        nbytes=newest.nbytes,
+        isr=isr,
+        voters=len(newest.voters),
+        newest_ms=newest.newest_ms,
     )
 
 
-def _state(
+def _partition_state(
     expected: ExpectedPartition, reporting: Collection[NodeName], isr: frozenset[NodeName], claims: int
 ) -> PartitionState:
     if claims > 1:

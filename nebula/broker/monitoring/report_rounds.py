@@ -30,7 +30,7 @@ IDLE_S = 5.0
 
 @define(eq=False, repr=False, slots=False)
 class ReportRounds:
-    """Brings a snapshot up to date."""
+    """Keeps a `ClusterSnapshot` current by polling the nodes."""
 
     log = Logger()
 
@@ -40,7 +40,7 @@ class ReportRounds:
     _turns: Turns
     _on_report: Callable[[NodeReport], object]
     """Called with each report as it arrives."""
-    _after: Callable[[], Awaitable[bool]]
+    _after_round: Callable[[], Awaitable[bool]]
     """Called after each round. Returns True if there are still subscribers."""
 
     def __attrs_post_init__(self) -> None:
@@ -50,16 +50,16 @@ class ReportRounds:
         """The polled nodes that this round waits for."""
         self._collected: Deferred[None] = Deferred()
         self._waiting = WaitList[None]()
-        self._wanted_until = self._last_round_at = float("-inf")
+        self._poll_until = self._last_round_at = float("-inf")
         self._is_running = self._stopped = self._outdated = False
-        self._is_cold = True
+        self._is_first_round = True
         """Whether the next round is the first after a pause."""
         self._timer: Timer | None = None
 
     def fresh(self) -> Deferred[None]:
         """Fire when the snapshot is current: at once if a round ended within the last second."""
         now = self._clock.seconds()
-        self._wanted_until = now + IDLE_S
+        self._poll_until = now + IDLE_S
         done = succeed(None) if now - self._last_round_at < POLL_INTERVAL_S + ROUND_TIMEOUT_S else self._waiting.add()
         self._start()
         return done
@@ -80,18 +80,18 @@ class ReportRounds:
 
     def _start(self) -> None:
         if not self._is_running:
-            self._is_running = self._is_cold = True
-            Deferred.fromCoroutine(self._run_round()).addErrback(self._failed)
+            self._is_running = self._is_first_round = True
+            Deferred.fromCoroutine(self._run_round()).addErrback(self._on_round_failed)
 
-    def _failed(self, failure: Failure) -> None:
+    def _on_round_failed(self, failure: Failure) -> None:
         self.log.failure("collecting the cluster's state for the console failed", failure)
         self._timer = self._clock.callLater(IDLE_S, self._start_round)
         self._end_round()
 
     async def _run_round(self) -> None:
         began = self._clock.seconds()
-        is_first = self._is_cold
-        self._outdated = self._is_cold = False
+        is_first = self._is_first_round
+        self._outdated = self._is_first_round = False
         await self._poll_nodes(self._first_timeout_s() if is_first else ROUND_TIMEOUT_S)
         # Only two reports tell a replica that is behind from one whose acknowledgement is in flight.
         self._outdated |= is_first and self.snapshot.totals.has_behind
@@ -99,15 +99,15 @@ class ReportRounds:
             self._timer = self._clock.callLater(REPORT_CACHE_S, self._start_round)
             return
         self._end_round()
-        has_subscribers = await self._after()
+        has_subscribers = await self._after_round()
         now = self._clock.seconds()
-        if (has_subscribers or now < self._wanted_until) and not self._stopped:
+        if (has_subscribers or now < self._poll_until) and not self._stopped:
             self._timer = self._clock.callLater(max(0.0, began + POLL_INTERVAL_S - now), self._start_round)
         else:
             self._is_running = False
 
     def _start_round(self) -> None:
-        Deferred.fromCoroutine(self._run_round()).addErrback(self._failed)
+        Deferred.fromCoroutine(self._run_round()).addErrback(self._on_round_failed)
 
     def _end_round(self) -> None:
         self._last_round_at = self._clock.seconds()
@@ -125,8 +125,8 @@ class ReportRounds:
         self._collected = Deferred()
         timer = self._clock.callLater(timeout_s, self._stop_waiting)
         for name in names:
-            asked = Deferred.fromCoroutine(self._fetch_report(name))
-            asked.addErrback(self._request_failed, name).addBoth(self._request_ended, name)
+            request = Deferred.fromCoroutine(self._fetch_report(name))
+            request.addErrback(self._request_failed, name).addBoth(self._request_ended, name)
         await self._collected
         if timer.active():
             timer.cancel()

@@ -66,7 +66,7 @@ class NodeGauges(TypedDict):
     disk_full: bool
     memory: int | None
     histograms: dict[str, list[int]]
-    """How many durations there were in each bucket, since the process began."""
+    """The number of durations in each bucket, since the process started."""
     links: dict[NodeName, tuple[bool, str]]
     """For each other node, whether the Raft link is up, and its state according to gossip."""
     persists: NotRequired[bool]

@@ -26,7 +26,9 @@ def restricted_queues(
     """List the groups with a pause or limits that the reader may describe, whether they exist yet or not."""
     rows: list[RestrictedQueue] = []
     for group, configs in sorted(group_configs.items()):
-        found = QueueRestrictions.of(configs, now_ms)
-        if (found.paused or found.is_limited) and may_describe(group):
-            rows.append({"group": group, "pause": found.describe_pause(), "limits": found.describe_limits()})
+        restrictions = QueueRestrictions.of(configs, now_ms)
+        if (restrictions.paused or restrictions.is_limited) and may_describe(group):
+            rows.append(
+                {"group": group, "pause": restrictions.describe_pause(), "limits": restrictions.describe_limits()}
+            )
     return {"rows": rows}

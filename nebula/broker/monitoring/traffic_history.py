@@ -35,16 +35,18 @@ class TrafficSample(NamedTuple):
 
 
 class TrafficHistory:
+    """One node's traffic samples."""
+
     def __init__(
         self, replicas: Replicas, acks: Histogram, clock: Clock, wall_s: Callable[[], float] = time.time
     ) -> None:
-        """:param acks: how long publishes took."""
+        """:param acks: the latencies of produce requests."""
         self._replicas = replicas
         self._acks = acks
         self._clock = clock
         self._wall_s = wall_s
         self.traffic_samples: deque[TrafficSample] = deque(maxlen=MAX_SAMPLES)
-        self._before = wall_s(), 0, 0, list(acks.counts)
+        self._previous_totals = wall_s(), 0, 0, list(acks.counts)
 
     def take_sample(self) -> None:
         """Record the traffic since the last call."""
@@ -57,17 +59,18 @@ class TrafficHistory:
                 statistics = replica.statistics()
                 published += statistics.produced.records
                 read += statistics.fetched.records
-        self._note(now, published, read, list(self._acks.counts))
+        self._append_sample(now, published, read, list(self._acks.counts))
 
-    def _note(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:
-        previous_at, published, read, acks = self._before
-        self._before = now, published_now, read_now, acks_now
+    def _append_sample(self, now: float, published_now: int, read_now: int, acks_now: list[int]) -> None:
+        previous_at, published, read, acks = self._previous_totals
+        self._previous_totals = now, published_now, read_now, acks_now
         seconds = now - previous_at
         if seconds > 0:  # otherwise the clock was set back
-            per_s = (max(0, published_now - published) / seconds, max(0, read_now - read) / seconds)
+            published_per_s = max(0, published_now - published) / seconds
+            read_per_s = max(0, read_now - read) / seconds
             ack_ms = percentile_ms([new - old for new, old in zip(acks_now, acks, strict=True)])
             self.traffic_samples.append(
-                TrafficSample(int(now / STEP_S), round(per_s[0], 1), round(per_s[1], 1), ack_ms)
+                TrafficSample(int(now / STEP_S), round(published_per_s, 1), round(read_per_s, 1), ack_ms)
             )
 
     def since(self, step: int) -> list[TrafficSample]:
@@ -105,14 +108,15 @@ QUANTILE = 0.99
 def percentile_ms(counts: Sequence[int]) -> float | None:
     """The 99th percentile of the durations, in milliseconds; None if there were none.
 
-    Bucket n of `counts` has those from half of 2**n microseconds up to that, as in `nebula.broker.process.counters`.
+    Bucket n of `counts` counts the durations from 2**(n-1) to 2**n microseconds, as in
+    `nebula.broker.process.counters`.
     """
-    left = sum(counts) * QUANTILE
-    if left <= 0:
+    remaining = sum(counts) * QUANTILE
+    if remaining <= 0:
         return None
     for bucket, count in enumerate(counts):
-        if count >= left:
+        if count >= remaining:
             low = 2 ** (bucket - 1) if bucket else 0
-            return round((low + (2**bucket - low) * left / count) / 1000, 2)
-        left -= count
+            return round((low + (2**bucket - low) * remaining / count) / 1000, 2)
+        remaining -= count
     return None

@@ -37,16 +37,16 @@ class NodeAssessment(NamedTuple):
     ended: bool = False
     """Whether the node is down because its process is not running. Otherwise the network may be at fault."""
     empty: bool = False
-    """No partition has a replica there."""
+    """Whether the node has no partition replicas."""
     is_older: bool = False
     """Whether the node runs the first release, which does not report the state of its replicas."""
     cut_from: NodeName | None = None
-    """The node that does not reach it, though another one does."""
+    """A node that cannot reach this one, although another node can."""
     drained: bool = False
     if_rejected: str = ""
     """The remedy, if the node runs and the other nodes reject it."""
     remedy: str = ""
-    """The remedy, if the node runs and the other nodes cannot count on it."""
+    """The remedy, if the node runs but fails a fitness check that affects quorums."""
 
 
 def lost_partition(
@@ -58,18 +58,18 @@ def lost_partition(
     :param unregistered: nodes with a new disk that the controller could not register.
     """
     voters = max((row.voters for row in rows.values()), key=len, default=()) or expected.hosts
-    blank = {name for name, row in rows.items() if row.is_intact and not row.voters and not row.end}
+    empty = {name for name, row in rows.items() if row.is_intact and not row.voters and not row.end}
     learners = {name for name, row in rows.items() if row.role == "learner"}  # a voter's name, but not its disk
-    new_disks = sorted({*blank, *learners, *unregistered}.intersection(voters))
-    left = len(voters) - len(new_disks)
+    new_disks = sorted({*empty, *learners, *unregistered}.intersection(voters))
+    intact = len(voters) - len(new_disks)
     # See `LoneReplicas`.
-    continues_alone = len(voters) == 2 and left == 1 and expected.settled and expected.topic is not None
-    if not new_disks or left > len(voters) // 2 or continues_alone:
+    continues_alone = len(voters) == 2 and intact == 1 and expected.settled and expected.topic is not None
+    if not new_disks or intact > len(voters) // 2 or continues_alone:
         return None
     return {
         "name": expected.name,
         "new_disks": new_disks,
-        "empty": expected.topic is not None and blank.issuperset(expected.hosts),
+        "empty": expected.topic is not None and empty.issuperset(expected.hosts),
     }
 
 
@@ -103,8 +103,8 @@ def verdict(
         result = _partial_failure(unfit, [*offline, *under_min_isr], missing_text, missing_advice)
         return {**result, "problem_index": problems.index(unfit)}
     if offline:
-        has = "have" if len(offline) > 1 else "has"
-        text = f"{format_partitions(offline)} {has} no leader, and cannot accept writes."
+        verb = "have" if len(offline) > 1 else "has"
+        text = f"{format_partitions(offline)} {verb} no leader, and cannot accept writes."
         return _verdict(
             "bad",
             f"{text} {missing_text}." if missing_text else text,
@@ -112,13 +112,13 @@ def verdict(
         )
     blocked = _blocked_partitions([*at_min_isr, *without_redundancy], {*full, *(node.name for node in missing)})
     if full:
-        rest = "other nodes have taken over the partitions that they replicate"
+        effect = "other nodes have taken over the partitions that they replicate"
         if len(full) >= len(nodes) - len(missing):
-            rest = "no writes are accepted"
+            effect = "no writes are accepted"
         elif blocked:
-            rest = f"{format_partitions(blocked)} cannot accept writes"
+            effect = f"{format_partitions(blocked)} cannot accept writes"
         subject = f"The disks of {join_names(full)} are" if len(full) > 1 else f"The disk of {full[0]} is"
-        return _verdict("bad", f"{subject} full: {rest}.", _full_disk_advice(problems))
+        return _verdict("bad", f"{subject} full: {effect}.", _full_disk_advice(problems))
     if blocked:
         return _too_few_replicas(blocked, missing_text, missing_advice)
     problem = next((each for each in problems if not is_minor(each) and not each.get("fence")), None)
@@ -150,8 +150,8 @@ def _missing_nodes(
             f"{join_names([node.name for node in missing])} {'are' if len(missing) > 1 else 'is'} drained and stopped."
         )
         return _verdict("warn", text, missing_advice)
-    what = "writes" if any(each.expected.topic for each in at_min_isr) else "the controller"
-    impact = f"would stop {what}" if at_min_isr else _failure_impact(without_redundancy) or "would be tolerated"
+    affected = "writes" if any(each.expected.topic for each in at_min_isr) else "the controller"
+    impact = f"would stop {affected}" if at_min_isr else _failure_impact(without_redundancy) or "would be tolerated"
     text = f"One more failure {impact}: {missing_text}."
     return _verdict("warn", text, f"{missing_advice} Do not stop another node." if at_min_isr else missing_advice)
 

@@ -1,4 +1,4 @@
-"""Reads a partition for a coordinator, and tells retries from other records."""
+"""Scans a retry topic's partition for a coordinator, and separates the selected retries from other records."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ async def scan_partition(
     if not read.chunks:
         raise NotLeading(f"{replica.name} has no batch at offset {first}")
     scan, data, pace = RetryScan([], [], read.end, end), memoryview(b"".join(read.chunks)), Pace(turns)
-    batches = (data[at : at + header.size] for at, header in walk(data) if not header.is_control)
+    batches = (data[position : position + header.size] for position, header in walk(data) if not header.is_control)
     selection, holds_schedules = JobSelection(jobs), target_of(replica.tp.topic)
     for record in records_between(batches, first, end):
         if record.value is not None or not holds_schedules:

@@ -69,7 +69,7 @@ class RetryTopics(NodeService, GroupRetries):
         scan_retries.serve(self._calls, partial(scan_partition, self._replicas, self._turns))
 
     def tick(self) -> None:
-        """Workers of 0.6.0 do not ask for a set-up, and a stopped queue has no worker that could."""
+        """Check all retry topics, because workers of 0.6.0 request no set-up, and a stopped queue has no workers."""
         cluster, topics = self._cluster, self._cluster.state.topics
         if topics.version != self._topics_version:
             self._topics_version = topics.version
@@ -125,30 +125,33 @@ class RetryTopics(NodeService, GroupRetries):
 
     async def count(self, group: ShareGroup, jobs: list[JobRange] | None) -> int:
         with _as_group_error(group.name):
-            if (topic := await self._open_topic(group)) is None:
+            if (topic := await self._writable_topic(group)) is None:
                 return 0
-            return await self._steer(group, "count", jobs) + (await self._due(group, topic, jobs))[0]
+            scheduled = await self._apply_to_scheduled(group, "count", jobs)
+            due, _positions = await self._find_due(group, topic, jobs)
+            return scheduled + due
 
     async def discard(self, group: ShareGroup, jobs: list[JobRange]) -> None:
         with _as_group_error(group.name):
-            if not jobs or (topic := await self._open_topic(group)) is None:
+            if not jobs or (topic := await self._writable_topic(group)) is None:
                 return
             shard = self._groups.shard(group.name)
-            await self._steer(group, "discard", jobs)  # first, because they may become due meanwhile
-            if positions := (await self._due(group, topic, jobs))[1]:
+            await self._apply_to_scheduled(group, "discard", jobs)  # first, because they may become due meanwhile
+            _due, positions = await self._find_due(group, topic, jobs)
+            if positions:
                 if code := max(await shard.states.initialize(group, positions)):
                     raise GroupError(code)
                 group.mark_initialized(positions)
                 await deferred_reply(group.save)
 
-    async def _open_topic(self, group: ShareGroup) -> Topic | None:
+    async def _writable_topic(self, group: ShareGroup) -> Topic | None:
         """The retry topic, if its retries may be discarded."""
         if self._cluster.finalized(OWNED_RETRIES):
             await self._ownership.adopt(group, is_wanted=False)
         topic = self._cluster.state.topics.retries_of(group.name)
         return None if topic is None or is_closed(topic) else topic
 
-    async def _steer(self, group: ShareGroup, action: RetryAction, jobs: list[JobRange] | None) -> int:
+    async def _apply_to_scheduled(self, group: ShareGroup, action: RetryAction, jobs: list[JobRange] | None) -> int:
         """Count or discard the scheduled retries of these jobs, for as long as this node coordinates the group."""
         shard, step, count = self._groups.shard(group.name), None, 0
         while step is None or step.start < step.end:
@@ -158,23 +161,25 @@ class RetryTopics(NodeService, GroupRetries):
             count += step.retries
         return count
 
-    async def _due(self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None) -> tuple[int, list[NewState]]:
+    async def _find_due(
+        self, group: ShareGroup, topic: Topic, jobs: list[JobRange] | None
+    ) -> tuple[int, list[NewState]]:
         """The number of these jobs' unfinished retries in the retry topic, and the positions that skip them."""
-        keys = [(ShareKey(group.name, topic.topic_id, number), 0) for number in range(len(topic.partitions))]
+        keys = [(ShareKey(group.name, topic.topic_id, partition), 0) for partition in range(len(topic.partitions))]
         count, positions = 0, []
-        for number, state in enumerate(await self._states.describe(keys, with_spans=True, strict=True)):
-            first = ShareState(0, start=topic.retries.start_of(number) if topic.retries else 0)
-            due = await find_due_retries(self._cluster, topic.partitions[number].group, state or first, jobs)
+        for partition, state in enumerate(await self._states.describe(keys, with_spans=True, strict=True)):
+            initial_state = ShareState(0, start=topic.retries.start_of(partition) if topic.retries else 0)
+            due = await find_due_retries(self._cluster, topic.partitions[partition].group, state or initial_state, jobs)
             if due.retries:
                 count += due.retries
-                tp = TopicIdPartition(bytes.fromhex(topic.topic_id), number)
+                tp = TopicIdPartition(bytes.fromhex(topic.topic_id), partition)
                 positions.append(NewState(topic.name, tp, due.start, due.spans))
         return count, positions
 
     async def discard_all(self, group: ShareGroup) -> None:
         with _as_group_error(group.name):
-            if (topic := await self._open_topic(group)) is not None:
-                await self._steer(group, "discard", None)
+            if (topic := await self._writable_topic(group)) is not None:
+                await self._apply_to_scheduled(group, "discard", None)
                 await self._ownership.skip_records(self._cluster.topic(topic.name) or topic)
 
 

@@ -22,13 +22,13 @@ T = TypeVar("T")
 
 
 class ReportAcl(Enum):
-    """The permission that a report needs, beyond that to describe the configs in which it is sent."""
+    """The permission that a report requires, in addition to that for describing the configs that carry it."""
 
     NOTHING = None
     DESCRIBE_CLUSTER = Operation.DESCRIBE, Resource.CLUSTER
     ALTER_CLUSTER = Operation.ALTER, Resource.CLUSTER
     DESCRIBE_TOPIC = Operation.DESCRIBE, Resource.TOPIC
-    """On the topic with which the argument begins."""
+    """The permission on the topic whose name begins the argument."""
     BY_CONTENT = "The report has only what its reader may see."
 
 
@@ -41,7 +41,7 @@ class ReportRequest(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class AdminReport:
     name: str
-    """The empty name takes all paths that no other report has."""
+    """The report's name. A report with the empty name handles all paths that match no other."""
     acl: ReportAcl
     build: Callable[[ReportRequest], object]
     """Returns a JSON value, or an awaitable of one. :raises NebulaError: it is refused."""
@@ -76,7 +76,7 @@ class AdminOrder(Generic[T]):
     parse: Callable[[OrderRequest], T]
     """:raises NebulaError: the request is malformed."""
     subjects: Callable[[T], Sequence[str]]
-    """The names for the audit log, which must have no secret."""
+    """Returns the names for the audit log. They must not contain a secret."""
     run: Callable[[T], Awaitable[LaterOutcome | OrderResult | None]]
     """:raises NebulaError: the change is refused, or has failed."""
     since: Level = FIRST

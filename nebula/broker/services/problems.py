@@ -8,7 +8,7 @@ from nebula.broker.services.problem_kinds import PROBLEM_DEFINITIONS, ProblemKin
 
 VerdictStatus = Literal["ok", "warn", "bad"]
 KNOWN_AS_MINOR = ("group", "turn", "file_system", "lost_jobs")
-"""The kinds that 0.6.0 knows not to affect the status. Later ones tell its nodes so with the field `minor`."""
+"""The kinds that 0.6.0 knows to be minor. Problems of later kinds have the field `minor`, for nodes of 0.6.0."""
 
 
 class _ProblemFields(TypedDict):
@@ -29,7 +29,7 @@ class HealthProblem(_ProblemFields, total=False):
 
 
 def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:
-    """:param bad: this problem makes clients fail, although not all of its kind do."""
+    """Build a health problem. `bad` says that it makes clients fail, although not all problems of its kind do."""
     definition = PROBLEM_DEFINITIONS[kind]
     status: VerdictStatus = "bad" if bad or definition.fails_clients else "warn"
     problem: HealthProblem = {"kind": definition.name, "about": about, "status": status, "text": text, "todo": todo}
@@ -39,6 +39,6 @@ def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: boo
 
 
 def is_minor(problem: HealthProblem) -> bool:
-    """Whether a problem leaves the cluster's status as it is. An unknown kind does not, unless the problem says so."""
+    """Whether a problem has no effect on the cluster's status. One of an unknown kind needs the field `minor`."""
     definition = PROBLEM_DEFINITIONS.get(problem["kind"])
     return problem.get("minor", definition is not None and not definition.affects_status)

@@ -14,7 +14,7 @@ from nebula.broker.services.problems import HealthProblem
 
 
 class NodeService(Service):
-    """A child of `NebulaNode`. A subclass overrides only what it has.
+    """A child of `NebulaNode`. A subclass overrides only the hooks that it needs.
 
     The node calls the methods from `privilegedStartService` to `stopService` in this order. It calls its children in
     the order of the tree, but in reverse for `stopping` and `stopService`.
@@ -34,13 +34,13 @@ class NodeService(Service):
         super().startService()
 
     def ready(self) -> None:
-        """The node has applied all commands that were committed before its start, and serves clients."""
+        """Called when the node has applied all commands that were committed before its start, and serves clients."""
 
     def tick(self) -> None:
         """Do periodic work. Called about once a second, from the start on."""
 
     def disk_failed(self) -> None:
-        """A write or a sync has failed, and the node is about to stop."""
+        """Called when a write or a sync has failed, and the node is about to stop."""
 
     def stopping(self) -> Awaitable[object] | None:
         """Accept no new work. The node's clients and peers are still connected.

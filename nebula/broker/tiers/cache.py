@@ -23,11 +23,10 @@ from nebula.cluster.tiering import ListedObject
 from nebula.records.tier_objects import ObjectName, TierObject
 
 IN_USE_S = 5.0
-"""Seconds after its last read for which an unfinished object stays."""
+"""How long after its last read a partly read object is protected from eviction."""
 MAX_IN_USE_S = 60.0
-"""Seconds after its download for which an object may keep others waiting,
-and after its last read for which it is kept at all."""
-WANTED_S = 10.0
+"""The longest protection after a download, and the time after its last read at which any object is evicted."""
+DEMAND_TIMEOUT_S = 10.0
 """Seconds after the last fetch for which a waiting object is still downloaded."""
 MIN_SIZE = 64 << 10
 """Smaller objects count as this many bytes, which bounds the number of entries."""
@@ -103,7 +102,7 @@ class ObjectCache:
         return content
 
     def finish(self, entry: CachedObject) -> None:
-        """Let an object be evicted first."""
+        """Mark an object as read to its end, so that it is evicted first."""
         entry.is_finished = True
         self._admit()
 
@@ -123,9 +122,12 @@ class ObjectCache:
         self._admit()
 
     def _admit(self) -> None:
+        """Start the queued downloads that fit, and drop those that no reader wants any more."""
         while self._queue:
             entry = next(iter(self._queue.values()))
-            is_wanted = entry.used_at > self._seconds() - WANTED_S or not all(each.called for each in entry.waiters)
+            is_wanted = entry.used_at > self._seconds() - DEMAND_TIMEOUT_S or not all(
+                each.called for each in entry.waiters
+            )
             if is_wanted and not self._make_space(entry.size):
                 return
             del self._queue[entry.path]

@@ -1,4 +1,4 @@
-"""The work for topics whose objects are no longer needed: the controller deletes them after the grace period.
+"""Deletes the objects of deleted topics. The controller does this after the grace period.
 
 Each leader of a deleted topic records where its partition ended, so that a restore can name what was never uploaded.
 
@@ -39,6 +39,8 @@ from nebula.records.tier_objects import cluster_prefix
 
 @define(eq=False, repr=False, slots=False)
 class DeletedTopicCleaner:
+    """One node's part in the cleanup after deleted topics."""
+
     _identity: Identity
     _replicas: Replicas
     _context: TierContext
@@ -51,13 +53,13 @@ class DeletedTopicCleaner:
         """The topics whose grace period an operator has ended."""
         self._emptied: dict[str, float] = {}
         """Topics whose folders this node has emptied, and when."""
-        self._ends: list[tuple[str, int, Offset]] = []
+        self._pending_ends: list[tuple[str, int, Offset]] = []
         """The results of `TieredPartition.final_end` that the bucket does not have yet."""
 
     def note_end(self, partition: TieredPartition) -> None:
-        """Take a partition that is being closed."""
+        """Record the end offset of a partition that is being closed, if its topic was deleted."""
         if self._context.view.state.tier_grace_ms and (end := partition.final_end()) is not None:
-            self._ends.append(end)
+            self._pending_ends.append(end)
 
     def _deletable_topics(self) -> set[str]:
         """The topics whose objects are all to be deleted."""
@@ -66,51 +68,57 @@ class DeletedTopicCleaner:
             return set()
         return (state.tiered - state.topics.by_id.keys()) | state.tier_purges
 
-    def _in_grace(self) -> set[str]:
+    def _topics_in_grace_period(self) -> set[str]:
         """The deleted topics whose objects are still kept. Those that a compaction has outdated are not."""
         state, clock = self._context.view.state, self._context.clock
         since_ms = clock.wall_ms() - clock.doubt_ms() - state.tier_grace_ms
         deleted = self._deletable_topics() - state.tier_purges - self._purged if state.tier_grace_ms else set()
         return {each for each in deleted if each not in self._deleted_ms or self._deleted_ms[each] > since_ms}
 
-    def _to_empty(self) -> list[str]:
+    def _topics_to_empty(self) -> list[str]:
         since = self._context.clock.seconds() - LATE_UPLOAD_S
-        due = self._deletable_topics() - self._in_grace() if self._context.may_delete() else ()
+        due = self._deletable_topics() - self._topics_in_grace_period() if self._context.may_delete() else ()
         return sorted(topic_id for topic_id in due if self._emptied.get(topic_id, since) <= since)
 
     @property
     def has_work(self) -> bool:
-        has_ends = self._ends and self._context.may_change()
-        return bool(has_ends or self._in_grace() - self._deleted_ms.keys() or self._to_empty())
+        has_ends = self._pending_ends and self._context.may_change()
+        return bool(has_ends or self._topics_in_grace_period() - self._deleted_ms.keys() or self._topics_to_empty())
 
     async def work(self) -> None:
-        """:raises StoreError, NebulaError: the store or the controller fails."""
+        """Store pending metadata, and delete the objects that are due.
+
+        :raises StoreError, NebulaError: the store or the controller fails.
+        """
         try:
             await self._store_ends()
-            await self._note_times()
+            await self._store_deletion_times()
         except Exception:  # not `finally`, which would also run when a stopped node's coroutine is collected
-            await self._empty_all()  # a bucket that is over its quota takes no object before this
+            await self._empty_all()  # a bucket that is over its quota accepts no upload until objects are deleted
             raise
         await self._empty_all()
 
     async def _empty_all(self) -> None:
-        for topic_id in self._to_empty():
+        for topic_id in self._topics_to_empty():
             await self._empty(topic_id)
 
     async def _store_ends(self) -> None:
-        while self._ends and self._context.may_change():
-            if self._ends[0][0] in self._context.view.state.tiered - self._emptied.keys():
-                await self._context.id_object.put(final_end_path(self._identity.cluster, *self._ends[0]), bytes)
-            del self._ends[0]
+        while self._pending_ends and self._context.may_change():
+            topic_id, partition, end = self._pending_ends[0]
+            if topic_id in self._context.view.state.tiered - self._emptied.keys():
+                path = final_end_path(self._identity.cluster, topic_id, partition, end)
+                await self._context.id_object.put(path, lambda: b"")
+            del self._pending_ends[0]
 
-    async def _note_times(self) -> None:
+    async def _store_deletion_times(self) -> None:
         """Store when each topic was deleted, so that the next controller continues its grace period."""
-        if new := self._in_grace() - self._deleted_ms.keys():
+        if new := self._topics_in_grace_period() - self._deleted_ms.keys():
             stored = deletion_times(await self._list(deletions_prefix(self._identity.cluster)))
             for topic_id in sorted(new):
                 if topic_id not in stored:
                     stored[topic_id] = now_ms = self._context.clock.wall_ms()
-                    await self._context.id_object.put(deletion_path(self._identity.cluster, topic_id, now_ms), bytes)
+                    path = deletion_path(self._identity.cluster, topic_id, now_ms)
+                    await self._context.id_object.put(path, lambda: b"")
                 self._deleted_ms[topic_id] = stored[topic_id]
 
     async def _list(self, prefix: str) -> list[str]:
@@ -146,14 +154,14 @@ class DeletedTopicCleaner:
         state, store, rows = self._context.view.state, self._context.store, list[KeptRecords]()
         for topic_id in sorted(self._deletable_topics() - state.topics.by_id.keys() - self._emptied.keys()):
             path = description_path(self._identity.cluster, topic_id, 0)
-            known = await store.request("get", partial(read_description, path))
+            description = await store.request("get", partial(read_description, path))
             until_ms = self._deleted_ms.get(topic_id, self._context.clock.wall_ms()) + state.tier_grace_ms
-            name = known.topic if known is not None else ""
+            name = description.topic if description is not None else ""
             rows.append({"topic": name, "topic_id": topic_id, "partition": None, "before": None, "until_ms": until_ms})
         return rows
 
     def end_grace(self, topic_id: str) -> None:
-        if topic_id in self._in_grace():
+        if topic_id in self._topics_in_grace_period():
             self._purged.add(topic_id)
 
 

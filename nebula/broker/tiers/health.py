@@ -38,6 +38,8 @@ class TierProblem(NamedTuple):
 
 @define(eq=False, repr=False, slots=False)
 class TierHealth:
+    """Detects the problems of one node's tiered storage, and decides whether it may change the bucket."""
+
     _store: TierStore | None
     _id_object: StoreIdObject | None
     _lease: StoreLease | None
@@ -73,8 +75,7 @@ class TierHealth:
 
     @property
     def outage(self) -> StoreFailure | None:
-        """The failures of the store that have lasted, as one.
-        Operations that fail for the same cause are named once."""
+        """The store's persistent failures, merged into one. Operations that fail for the same cause are named once."""
         failures = sorted(self._lasting_failures().values())
         errors = {each.error.partition(": ")[2]: each.error for each in reversed(failures)}
         return failures[0]._replace(error="; ".join(reversed(errors.values()))) if failures else None
@@ -94,27 +95,30 @@ class TierHealth:
         state, me = self._view.state, self._view.me.node
         if not state.tiered:
             return
-        same = "Start every node with the same --tier."
+        advice = "Start every node with the same --tier."
         if self._store is None:
             if self._needs_bucket():
-                yield TierProblem(me, f"{me} has no bucket, so it cannot serve records in tiered storage.", same, True)
+                yield TierProblem(
+                    me,
+                    f"{me} has no bucket, so it cannot serve records in tiered storage.",
+                    advice,
+                    affects_clients=True,
+                )
             return
-        yield from self._of_id_object()
+        yield from self._id_object_problems()
         if self._lease is not None and self._lease.is_renewed_elsewhere:
             text = f"Another running cluster with this one's ID uses {self.url}, so {me} uploads and deletes nothing."
             action = "One of them was started from a copy of the data directories. Stop it, or remove its --tier."
             yield TierProblem(me, text, action)
         if differing := self._nodes_with_other_bucket():
             text = f"The bucket of {me}, {self.url}, is not that of {', '.join(differing)}, so nothing is uploaded."
-            yield TierProblem(me, text, same)
+            yield TierProblem(me, text, advice)
         yield from self.keys_problems()
         for partition in self._led.values():
-            yield from self._of_partition(partition)
+            yield from self._partition_problems(partition)
         for folder in sorted(self.unknown - state.tiered):
             text = f"{self.url}/{cluster_prefix(self._identity.cluster)}/{folder} belongs to no topic of this cluster."
-            action = (
-                f"Nebula never deletes it. Read it with {self._restore(folder)}, or delete it if you do not need it."
-            )
+            action = f"Nebula never deletes it. Read it with {self._restore_command(folder)}, or delete it if you do not need it."
             yield TierProblem(folder, text, action)
 
     def keys_problems(self) -> Iterator[TierProblem]:
@@ -123,34 +127,34 @@ class TierHealth:
         if self._store is not None and (keys_error := getattr(self._store.bucket, "keys_error", None)):
             yield TierProblem(me, f"{me} still uses its previous keys: {keys_error}.", "Correct the keys file.")
 
-    def _restore(self, topic_id: str) -> str:
+    def _restore_command(self, topic_id: str) -> str:
         return f"`nebula backup restore {self.url} --tier-only -t {topic_id}=NEW_NAME`"
 
-    def _of_id_object(self) -> Iterator[TierProblem]:
+    def _id_object_problems(self) -> Iterator[TierProblem]:
         assert self._id_object is not None
         recorded, me = self._view.state.tier_store, self._view.me.node
-        idle = f"so {me} uploads and deletes nothing"
+        consequence = f"so {me} uploads and deletes nothing"
         if recorded is not None and recorded.url != self.url:
-            text = f"The cluster's bucket is {recorded.url}, but {me} has --tier {self.url}, {idle}."
+            text = f"The cluster's bucket is {recorded.url}, but {me} has --tier {self.url}, {consequence}."
             action = (
                 f"Start {me} with --tier {recorded.url}. "
                 "If you have copied the bucket to move it, run `nebula tier adopt`."
             )
-            yield TierProblem(me, text, action, True)
+            yield TierProblem(me, text, action, affects_clients=True)
         elif recorded is not None and self._id_object.is_wrong:
             id_object = f"{self.url}/{id_object_path(self._identity.cluster, recorded.store_id)}"
-            text = f"The store of {me} is not the cluster's, because {id_object} does not exist there, {idle}."
+            text = f"The store of {me} is not the cluster's, because {id_object} does not exist there, {consequence}."
             action = (
                 f"Correct the endpoint in the keys file of {me}. "
                 "If only that object was deleted, run `nebula tier adopt`."
             )
-            yield TierProblem(me, text, action, True)
+            yield TierProblem(me, text, action, affects_clients=True)
         elif recorded is None and self._id_object.refusal and self._view.controller_id == self._view.my_id:
             text = f"Nothing is uploaded until all nodes have the same, right store: {self._id_object.refusal}."
             action = (
                 "Correct --tier and the keys files. If they are right and objects are lost, run `nebula tier adopt`."
             )
-            yield TierProblem(me, text, action, True)
+            yield TierProblem(me, text, action, affects_clients=True)
 
     def _needs_bucket(self) -> bool:
         """False once every tiered topic is deleted or switched off."""
@@ -159,11 +163,11 @@ class TierHealth:
         replicas = self._replicas.by_name.values()
         return any(is_tiered(topic.configs) for topic in topics) or any(each.has_cold_records for each in replicas)
 
-    def _of_partition(self, partition: TieredPartition) -> Iterator[TierProblem]:
+    def _partition_problems(self, partition: TieredPartition) -> Iterator[TierProblem]:
         assert self._id_object is not None
         name, lasting = partition.replica.name, self._lasting_failures()
         if not self._id_object.is_wrong:  # another store says nothing about the objects
-            yield from self._of_objects(partition)
+            yield from self._object_problems(partition)
         for operation, failure in partition.failures.items():
             if failure.has_lasted and operation not in lasting:
                 yield TierProblem(name, f"{name} {EFFECTS[operation]}: {failure.error}.", CHECK_STORE)
@@ -173,16 +177,18 @@ class TierHealth:
                     "Make the object readable: "
                     "check its storage class, its encryption key, and the permissions of the keys."
                 )
-                yield TierProblem(name, f"{failure.error}. Consumers of {name} wait there.", action, True)
+                yield TierProblem(
+                    name, f"{failure.error}. Consumers of {name} wait there.", action, affects_clients=True
+                )
         if partition.is_blocked:
             text = f"{name} uploads nothing, because its local log cannot be read: {partition.error}."
             yield TierProblem(name, text, "Check the disk, and run `nebula log verify`.")
 
-    def _of_objects(self, partition: TieredPartition) -> Iterator[TierProblem]:
+    def _object_problems(self, partition: TieredPartition) -> Iterator[TierProblem]:
         name, tp = partition.replica.name, partition.replica.tp
         assert tp is not None
         folder = f"{self.url}/{partition.prefix}"
-        skip = (
+        skip_advice = (
             f"If that is impossible, give up only these records with `nebula tier skip {tp.topic} {tp.partition} {{}}`."
         )
         if foreign := partition.foreign:
@@ -190,7 +196,7 @@ class TierHealth:
             text = f"{folder}/{foreign[0]} is not from the log of {name}{later}, so the partition uploads nothing."
             action = (
                 "Their records were acknowledged: "
-                f"save them with {self._restore(partition.prefix.split('/')[-2])}. Then move"
+                f"save them with {self._restore_command(partition.prefix.split('/')[-2])}. Then move"
                 " them out of the folder (after `nebula topic recreate`, all objects), and run `nebula tier check`."
             )
             yield TierProblem(name, text, action)
@@ -199,9 +205,14 @@ class TierHealth:
                 f"The offsets {gap[0]} to {gap[1] - 1} of {name} are missing in {folder}. Consumers wait there, and the"
                 " partition deletes no local files."
             )
-            action = f"Check that --tier is right, and restore the objects. {skip.format(gap[0])}"
-            yield TierProblem(name, text, action, True)
+            action = f"Check that --tier is right, and restore the objects. {skip_advice.format(gap[0])}"
+            yield TierProblem(name, text, action, affects_clients=True)
         for corrupt, why in partition.corrupt.items():
             if corrupt.end > (start := partition.replica.log_start):
                 text = f"{folder}/{corrupt} is corrupt: {why}. Consumers of {name} wait there."
-                yield TierProblem(name, text, f"Restore the object. {skip.format(max(start, corrupt.first))}", True)
+                yield TierProblem(
+                    name,
+                    text,
+                    f"Restore the object. {skip_advice.format(max(start, corrupt.first))}",
+                    affects_clients=True,
+                )

@@ -30,8 +30,8 @@ from nebula.records.tier_metadata import id_object_path
 from nebula.records.tier_objects import ObjectName, partition_prefix
 
 T = TypeVar("T")
-SAMPLED = 4
-"""Partitions whose oldest object a node looks for before a store is recorded without an operator's order."""
+SAMPLED_PARTITIONS = 4
+"""The number of partitions whose oldest object a node checks before a store is recorded automatically."""
 Encoder = Callable[[], bytes]
 
 
@@ -48,6 +48,8 @@ def has_offset(prefix: str, offset: Offset, bucket: ObjectStore) -> bool:
 
 @define(eq=False, repr=False, slots=False)
 class StoreIdObject:
+    """Records and verifies the ID object, and guards uploads and deletions with it."""
+
     _store: TierStore
     _identity: Identity
     _view: ClusterView
@@ -82,9 +84,9 @@ class StoreIdObject:
     async def verify(self) -> None:
         """Read the recorded ID object again. :raises StoreError: the store fails."""
         if (recorded := self._view.state.tier_store) is not None:
-            await self._look_for(recorded.store_id)
+            await self._check_exists(recorded.store_id)
 
-    async def _look_for(self, store_id: str) -> bool:
+    async def _check_exists(self, store_id: str) -> bool:
         path = id_object_path(self._identity.cluster, store_id)
         self._found[store_id] = await self._store.request("get", partial(_exists, path))
         return self._found[store_id]
@@ -125,7 +127,7 @@ class StoreIdObject:
         :param is_ordered: an operator has checked the store, and it may replace a recorded one.
         :raises TierRefused: a node cannot use it. :raises StoreError, NebulaError: the store or the controller fails.
         """
-        url, before = self._store.bucket.url, self._view.state.tier_store
+        url, previous = self._store.bucket.url, self._view.state.tier_store
         if not self._proposed or is_ordered:
             self._proposed = f"{self._rng.getrandbits(128):032x}"
         store_id = self._proposed
@@ -133,19 +135,21 @@ class StoreIdObject:
         await self._store.request(
             "put", partial(_put, id_object_path(self._identity.cluster, store_id), lambda: text, "")
         )
-        question = store_id, url, not is_ordered
-        answers = [Deferred.fromCoroutine(self._ask(name, question)) for name in sorted(self._links.hellos())]
-        objections = [await self.objection(store_id, url, not is_ordered), *await gatherResults(answers)]
+        arguments = store_id, url, not is_ordered
+        responses = [
+            Deferred.fromCoroutine(self._request_objection(name, arguments)) for name in sorted(self._links.hellos())
+        ]
+        objections = [await self.objection(store_id, url, not is_ordered), *await gatherResults(responses)]
         refusal = "; ".join(filter(None, objections))
         self.refusal = refusal if not is_ordered else ""
         if refusal:
             raise TierRefused(f"{refusal}.")
-        result_or_raise(await self._view.submit(RecordTierStore(store_id, url, before.store_id if before else "")))
+        result_or_raise(await self._view.submit(RecordTierStore(store_id, url, previous.store_id if previous else "")))
         self._proposed = ""
 
-    async def _ask(self, name: NodeName, question: tuple[str, str, bool]) -> str:
+    async def _request_objection(self, name: NodeName, arguments: tuple[str, str, bool]) -> str:
         try:
-            return await self._links.peer_calls.ask(name, check_tier_store, *question)
+            return await self._links.peer_calls.ask(name, check_tier_store, *arguments)
         except NebulaError as error:
             return f"{name} could not be asked: {error}"
 
@@ -155,7 +159,7 @@ class StoreIdObject:
         if url != self._store.bucket.url:
             return f"{me} has --tier {self._store.bucket.url}, not {url}"
         try:
-            if not await self._look_for(store_id):
+            if not await self._check_exists(store_id):
                 return f"{me} does not find the ID object that was just written to {url}, so the endpoints differ"
             if needs_records and not await self._has_cold_records():
                 return f"{url} lacks the records that {me} has deleted from its disk"
@@ -167,7 +171,7 @@ class StoreIdObject:
         """Whether the store has most of a sample of the records that were uploaded below level 6, if there are any."""
         cold = [(tp, each.log_start) for tp, each in self._replicas.by_name.items() if each.has_cold_records]
         found = []
-        for tp, start in sorted(cold)[:: max(1, len(cold) // SAMPLED)][:SAMPLED]:
+        for tp, start in sorted(cold)[:: max(1, len(cold) // SAMPLED_PARTITIONS)][:SAMPLED_PARTITIONS]:
             if (topic := self._view.topic(tp.topic)) is not None:
                 prefix = partition_prefix(self._identity.cluster, topic.topic_id, tp.partition)
                 found.append(await self._store.request("list", partial(has_offset, prefix, start)))

@@ -11,6 +11,7 @@ minutes.
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import NamedTuple
 
 from attrs import define
 
@@ -26,8 +27,15 @@ LEASE_S = 180.0
 """Seconds after which a lease that does not change has expired: three probes."""
 
 
+class _ObservedLease(NamedTuple):
+    content: bytes
+    first_read_at: float
+
+
 @define(eq=False, repr=False, slots=False)
 class StoreLease:
+    """One node's view of the lease object."""
+
     _store: TierStore
     _id_object: StoreIdObject
     _identity: Identity
@@ -35,33 +43,35 @@ class StoreLease:
     _clock: DatedClock
 
     def __attrs_post_init__(self) -> None:
-        self._runs = {self._identity.run}
-        """The processes that this node has met in its cluster."""
-        self._unknown: tuple[bytes, float] | None = None
+        self._known_processes = {self._identity.run}
+        """The IDs of the cluster's processes that this node has seen."""
+        self._foreign_lease: _ObservedLease | None = None
         """The lease of an unknown process, and when it was first read."""
-        self._changes = 0
+        self._foreign_renewals = 0
         self.is_free = False
         """Whether no other cluster had the lease at the last reading."""
 
     @property
     def is_renewed_elsewhere(self) -> bool:
         """Whether another cluster is running. One change may be a write from before a restart that has arrived late."""
-        return self._changes > 1
+        return self._foreign_renewals > 1
 
     async def read(self) -> None:
-        """:raises StoreError: the store fails."""
+        """Read the lease, and update `is_free`. :raises StoreError: the store fails."""
         path, lease = lease_path(self._identity.cluster), b""
         with suppress(ObjectMissing):
             lease = await self._store.request("get", lambda bucket: bytes(bucket.get(path)))
-        self._runs.update(str(hello.get("run")) for hello in self._links.hellos().values())
-        if not lease or lease.partition(b" ")[0].decode(errors="replace") in self._runs:
-            self._unknown = None
-        elif self._unknown is None or self._unknown[0] != lease:
-            self._changes += self._unknown is not None
-            self._unknown = lease, self._clock.seconds()
-        self.is_free = self._unknown is None or self._clock.seconds() >= self._unknown[1] + LEASE_S
+        self._known_processes.update(str(hello.get("run")) for hello in self._links.hellos().values())
+        if not lease or lease.partition(b" ")[0].decode(errors="replace") in self._known_processes:
+            self._foreign_lease = None
+        elif self._foreign_lease is None or self._foreign_lease.content != lease:
+            self._foreign_renewals += self._foreign_lease is not None
+            self._foreign_lease = _ObservedLease(lease, self._clock.seconds())
+        self.is_free = (
+            self._foreign_lease is None or self._clock.seconds() >= self._foreign_lease.first_read_at + LEASE_S
+        )
         if self.is_free:
-            self._changes = 0
+            self._foreign_renewals = 0
 
     async def renew(self) -> None:
         """Take or renew the lease, if it is free. :raises StoreError: the store fails."""

@@ -48,13 +48,13 @@ READ_BYTES = 1 << 20
 LATE_UPLOAD_S = 3600.0
 """Seconds after which an upload that failed, or one of an earlier leader, has either arrived or never will."""
 LIST_EVERY_S, LIST_AGAIN_S = 86_400.0, 10.0
-"""Seconds between listings: usually, and at least when an object is missing or foreign."""
-COMPARED = 8
+"""The regular interval between listings, and the minimum interval while an object is missing or foreign."""
+COMPARED_OBJECTS = 8
 """The newest objects of a listing that are compared with the local log."""
 MAX_DELETED = 1000
-"""Objects in one request, which is S3's limit."""
+"""The maximum number of objects in one delete request, which is S3's limit."""
 MAX_HOLES = 100
-"""Ranges of one partition in a report."""
+"""The maximum number of missing ranges that a report lists for one partition."""
 
 
 class PartitionTierStatus(TypedDict):
@@ -94,7 +94,7 @@ class TierContext:
     may_change: Callable[[], bool]
     """Whether this node has the cluster's store, and all nodes have the same URL."""
     may_delete: Callable[[], bool]
-    """Whether also no copy of the cluster has the lease."""
+    """Like `may_change`, but also requires that no copy of the cluster has the lease."""
     announce: Callable[[Replica], None]
     """Sends a replica's local goal to its followers."""
     clean: Callable[[Replica], object]
@@ -121,7 +121,7 @@ def _has_footer(path: str, size: int, bucket: ObjectStore) -> bool:
 
 
 class TieredPartition(ColdReader):
-    """Exists as `Replica.tier` while this node leads the partition in one term."""
+    """The tiered storage of one partition. It is `Replica.tier` while this node leads the partition in one term."""
 
     log = Logger()
 
@@ -141,7 +141,7 @@ class TieredPartition(ColdReader):
         self._gap_check_at = math.inf
         self._gap_wanted: Offset | None = None
         """A missing offset that a consumer has asked for."""
-        self._wrong_since: float | None = None
+        self._inconsistent_since: float | None = None
         """Since when the listings have had a gap or a foreign object."""
         self._delete_at = -math.inf
         self._deletions: Deletions | None = None
@@ -227,8 +227,8 @@ class TieredPartition(ColdReader):
         if self.objects is None or uploaded is None or not self._context.may_change() or self.gap is not None:
             return
         if self.objects.covered_until(max(replica.log.log_start, self._local_start)) < replica.local_start:
-            # uploads have skipped records for a log start that is not durable yet,
-            # and that the next leader may not know
+            # Uploads have skipped records for a log start that is not durable yet, and that the next leader may not
+            # know.
             return
         replica.local_goal = max(replica.local_goal, min(before, uploaded))
         if replica.local_goal > replica.log_start:
@@ -275,7 +275,7 @@ class TieredPartition(ColdReader):
         await replica.confirmed()
         if not self._is_alive:
             return
-        self.foreign = objects.tail(self._is_foreign, COMPARED)
+        self.foreign = objects.tail(self._is_foreign, COMPARED_OBJECTS)
         is_first = self.objects is None
         self.objects = objects
         self.corrupt = {name: why for name, why in self.corrupt.items() if self._listed_as(name)}
@@ -283,20 +283,21 @@ class TieredPartition(ColdReader):
         self._described = None  # an earlier leader's description may have arrived late
         replica.local_goal = min(replica.local_goal, self.uploaded or 0)
         self._listed_at = now = self._clock.seconds()
-        self._wrong_since = (self._wrong_since or now) if self.foreign or self.gap is not None else None
-        self._list_at = now + (self._wrong_pause_s() if self.foreign else LATE_UPLOAD_S if is_first else LIST_EVERY_S)
+        self._inconsistent_since = (self._inconsistent_since or now) if self.foreign or self.gap is not None else None
+        regular_interval_s = LATE_UPLOAD_S if is_first else LIST_EVERY_S
+        self._list_at = now + (self._recheck_interval_s() if self.foreign else regular_interval_s)
         self._schedule_gap_check()
         self.error = ""
         self._listing.fire(None)
         replica.wake_readers()
 
-    def _wrong_pause_s(self) -> float:
+    def _recheck_interval_s(self) -> float:
         """Seconds until a gap or a foreign object is checked again. They double, because either may last for months."""
-        return min(LATE_UPLOAD_S, max(MAX_PAUSE_S, self._clock.seconds() - (self._wrong_since or math.inf)))
+        return min(LATE_UPLOAD_S, max(MAX_PAUSE_S, self._clock.seconds() - (self._inconsistent_since or math.inf)))
 
     def _schedule_gap_check(self) -> None:
         self._gap_checked_at = self._clock.seconds()
-        self._gap_check_at = self._gap_checked_at + self._wrong_pause_s() if self.gap is not None else math.inf
+        self._gap_check_at = self._gap_checked_at + self._recheck_interval_s() if self.gap is not None else math.inf
 
     async def _check_gap(self) -> None:
         """Look for a missing object with one request, and list all objects only if it is back."""
@@ -368,7 +369,7 @@ class TieredPartition(ColdReader):
         return result
 
     async def _step(self) -> bool:
-        """Do the most urgent thing. Return False if there was none."""
+        """Run the most urgent task. Return False if none is due."""
         replica, view = self.replica, self._context.view
         # This needs no bucket, so tiered storage can be switched off after the store is gone.
         if must_discard(replica, view.state) and await discard_cold_records(replica, view):

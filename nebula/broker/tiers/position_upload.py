@@ -21,7 +21,7 @@ ShareStatesSource = Callable[[], Iterable[Mapping[ShareKey, ShareState]]]
 
 @define(eq=False, repr=False, slots=False)
 class PositionUpload:
-    """Each node has one object for each tiered topic, with the positions that it knows as a coordinator."""
+    """Uploads one object for each tiered topic, with the positions of the groups that this node coordinates."""
 
     _identity: Identity
     _context: TierContext
@@ -30,7 +30,10 @@ class PositionUpload:
 
     def __attrs_post_init__(self) -> None:
         self._previous: dict[str, SnapshotPositions] = {}
-        """The last round's positions. They stay for one more, until a group's next coordinator has uploaded them."""
+        """The previous round's positions.
+
+        They are kept for one more round, so that a group's next coordinator has time to upload them.
+        """
         self._uploaded: dict[str, PositionsSnapshot] = {}
 
     async def upload(self) -> None:
@@ -42,8 +45,8 @@ class PositionUpload:
                 self._uploaded.pop(topic_id, None)  # the object of a deleted topic keeps its last positions
                 continue
             positions = previous.get(topic_id, {}) | current.get(topic_id, {})
-            known = view.state.group_configs
-            configs = {group: known[group] for _kind, group, _partition in positions if group in known}
+            group_configs = view.state.group_configs
+            configs = {group: group_configs[group] for _kind, group, _partition in positions if group in group_configs}
             snapshot = PositionsSnapshot(positions, configs, self._context.clock.wall_ms())
             if snapshot != self._uploaded.get(topic_id):
                 path = positions_path(self._identity.cluster, topic_id, view.my_id or 0)
@@ -52,7 +55,7 @@ class PositionUpload:
 
     async def _read(self) -> dict[str, SnapshotPositions]:
         view, pace = self._context.view, Pace(self._context.turns)
-        found: dict[str, SnapshotPositions] = {}
+        positions: dict[str, SnapshotPositions] = {}
         async for group, offsets in pace.through(self._group_offsets(), 1):
             async for (name, partition), commit in pace.through(offsets.items(), 2):
                 topic = view.topic(name)
@@ -60,9 +63,12 @@ class PositionUpload:
                 if topic is not None and is_tiered and commit.offset >= 0 and view.is_current_topic(name, commit):
                     origin = (-1, commit.writer) if commit.writer in RESET_WRITERS else ()
                     position = commit.offset, commit.metadata, *origin
-                    found.setdefault(topic.topic_id, {})["group", group, partition] = position
+                    positions.setdefault(topic.topic_id, {})["group", group, partition] = position
         for states in self._share_states():
             async for key, state in pace.through(states.items(), 2):
                 if key.topic_id in view.state.tiered and state.start != UNKNOWN:
-                    found.setdefault(key.topic_id, {})["share", key.group, key.partition] = state.start, *state.spans
-        return found
+                    positions.setdefault(key.topic_id, {})["share", key.group, key.partition] = (
+                        state.start,
+                        *state.spans,
+                    )
+        return positions

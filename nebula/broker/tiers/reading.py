@@ -27,13 +27,13 @@ PREFETCHED = 2
 RETRY_S, CORRUPT_RETRY_S = 1.0, 5.0
 """Seconds for which reads fail after a failed request, and after a download that was corrupt."""
 MAX_CORRUPT = 20
-"""Corrupt objects, and unreadable ones, that a partition remembers for `nebula doctor`."""
+"""The maximum number of corrupt objects, and of unreadable ones, that a partition remembers for `nebula doctor`."""
 MAX_PAUSE_S = 60.0
-"""The pause after a failure doubles up to this."""
+"""The maximum pause after a failure. Shorter pauses double with each failure."""
 
 
 class ColdReader(ABC):
-    """The base class of `TieredPartition`."""
+    """Reads a partition's records from the bucket. This is the base class of `TieredPartition`."""
 
     def __init__(self, replica: Replica, prefix: str, cache: ObjectCache, clock: DatedClock) -> None:
         self.replica = replica
@@ -148,22 +148,22 @@ class ColdReader(ABC):
         After a failure, reads fail until a retry has succeeded.
         Empty responses in between would hide the outage from clients.
         """
-        nothing = Batches([], offset, self.replica.producers.state.transactions.aborted)
+        empty = Batches([], offset, self.replica.producers.state.transactions.aborted)
         if self.objects is None:
             self.list_soon()
             if "list" in self.failures:
                 raise self._unreadable(self.failures["list"].error)
-            return nothing
+            return empty
         listed = self._find(self.objects, offset)
         entry = self._cache.get(self, listed)
         if entry.content is None and listed.name in self.unreadable:
             raise self._unreadable(self.unreadable[listed.name].error)
-        found = self._read(entry.content, offset, max_bytes, below) if entry.content is not None else nothing
-        if found.end >= listed.name.end:
+        batches = self._read(entry.content, offset, max_bytes, below) if entry.content is not None else empty
+        if batches.end >= listed.name.end:
             self._cache.finish(entry)
-        if found.chunks and (offset == listed.name.first or 2 * found.end > listed.name.first + listed.name.end):
+        if batches.chunks and (offset == listed.name.first or 2 * batches.end > listed.name.first + listed.name.end):
             self._prefetch(self.objects, listed.name.end)
-        return found
+        return batches
 
     async def read_waiting(self, offset: Offset, max_bytes: int, below: Offset) -> Batches:
         """Like `read`, but wait for the download."""
@@ -216,8 +216,9 @@ class ColdReader(ABC):
         replica = self.replica
         if self._is_after_cold(timestamp_ms):
             return replica.log.offset_for_time(timestamp_ms, replica.log_start)
-        if self._last_lookup[0] == timestamp_ms and self._last_lookup[1][1] >= replica.log_start:
-            return self._last_lookup[1]
+        last_query_ms, (last_timestamp_ms, last_offset) = self._last_lookup
+        if last_query_ms == timestamp_ms and last_offset >= replica.log_start:
+            return last_timestamp_ms, last_offset
         searched = 0
         while True:
             objects = await self.listed()

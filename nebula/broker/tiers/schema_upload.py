@@ -21,8 +21,10 @@ from nebula.storage import CorruptLog
 
 
 class SchemaUpload:
-    """The leader of `_schemas` replaces one object when that log has grown, and hourly in case an earlier upload has
-    arrived late."""
+    """Uploads `_schemas` as one object, on the leader of that topic.
+
+    The object is replaced when the log has grown, and hourly in case an earlier upload has arrived late.
+    """
 
     log = Logger()
 
@@ -53,11 +55,15 @@ class SchemaUpload:
             start = offset = replica.log_start
             chunks: list[Buffer] = []
             while offset < end:
-                found = replica.batches_at(offset, READ_BYTES, end) if replica.serving else None
-                if found is None or not found.chunks or (chunks and read_header(found.chunks[0]).base_offset < offset):
+                batches = replica.batches_at(offset, READ_BYTES, end) if replica.serving else None
+                if (
+                    batches is None
+                    or not batches.chunks
+                    or (chunks and read_header(batches.chunks[0]).base_offset < offset)
+                ):
                     return  # the leader has changed, or compaction has just merged these batches
-                chunks += found.chunks
-                offset = found.end
+                chunks += batches.chunks
+                offset = batches.end
                 await self._context.turns.next()
             snapshot = RegistrySnapshot(topic_id, start, end, b"".join(chunks))
             await self._context.id_object.put(registry_path(self._identity.cluster), snapshot.encode)

@@ -64,7 +64,7 @@ usually, and when the store has just failed."""
 TESTED_DOWNLOADS = 3
 """Partitions of a node whose oldest object `nebula tier check` downloads.
 Lifecycle rules affect the oldest objects first."""
-FOOTERS_S = 20.0
+FOOTER_CHECK_S = 20.0
 """Seconds for which one check reads the footers of objects. The next check continues."""
 MAX_LOGGED = 20
 """Problems that one probe writes to the log."""
@@ -125,7 +125,7 @@ class Tiers(NodeService, ReplicaListener):
         share_states: ShareStatesSource,
     ) -> None:
         """:param clean: deletes a replica's files before its local goal.
-        :param full_in_s: returns the seconds until the disk is full, at its pace since a moment.
+        :param full_in_s: returns the seconds until the disk is full, at its fill rate since the given time.
         """
         self._full_in_s = full_in_s
         self._identity = identity
@@ -135,7 +135,7 @@ class Tiers(NodeService, ReplicaListener):
         self._clock = clock
         self._clean = clean
         self._led: dict[GroupID, TieredPartition] = {}
-        self._others = OtherLeaders(view)
+        self._other_leaders = OtherLeaders(view)
         id_object = StoreIdObject(store, identity, view, replicas, links, rng) if store is not None else None
         lease = StoreLease(store, id_object, identity, links, clock) if store and id_object else None
         self.health = health = TierHealth(store, id_object, lease, identity, view, replicas, links, self._led)
@@ -144,22 +144,22 @@ class Tiers(NodeService, ReplicaListener):
             cache = ObjectCache(store, cache_bytes, clock.seconds)
             uploads, turns = DeferredSemaphore(THREADS), Turns(clock)
             self._context = TierContext(
-                store,
-                id_object,
-                cache,
-                view,
-                clock,
-                turns,
-                uploads,
-                health.may_change,
-                health.may_delete,
-                self._announce,
-                clean,
+                store=store,
+                id_object=id_object,
+                cache=cache,
+                view=view,
+                clock=clock,
+                turns=turns,
+                uploads=uploads,
+                may_change=health.may_change,
+                may_delete=health.may_delete,
+                announce=self._announce,
+                clean=clean,
             )
             self._lease = lease
             self._schemas = SchemaUpload(identity, self._context)
             self._positions = PositionUpload(identity, self._context, group_offsets, share_states)
-            self._deleted = DeletedTopicCleaner(identity, replicas, self._context, lambda: self._is_controller)
+            self._cleaner = DeletedTopicCleaner(identity, replicas, self._context, lambda: self._is_controller)
         self._to_announce: dict[Replica, None] = {}
         self._announce_soon = Once(partial(clock.callLater, 0.1), self._send_announcements)
         self._probed_at: float | None = -PROBE_S + clock.seconds()
@@ -191,9 +191,9 @@ class Tiers(NodeService, ReplicaListener):
             self._context.store.stop()
 
     def tick(self) -> None:
-        """Called about once a second."""
+        """Start the due work of the partitions led here, and the next probe. Called about once a second."""
         if self._view.caught_up:
-            self._others.tick()
+            self._other_leaders.tick()
         context = self._context
         if context is None:
             return
@@ -201,7 +201,7 @@ class Tiers(NodeService, ReplicaListener):
         if not (self._view.state.tiered or self._led) or not self._view.caught_up:
             return
         for group in sorted(self._replicas.leading.keys() - self._led.keys()):
-            self._lead(self._replicas.groups[group])
+            self._start_leading(self._replicas.groups[group])
         for group in list(islice(self._led, CHECKED_PER_TICK)):
             if group in self._led:
                 self._led[group] = partition = self._led.pop(group)
@@ -209,7 +209,7 @@ class Tiers(NodeService, ReplicaListener):
                     partition.tick()
                 else:
                     self.closing(partition.replica)
-                    self._lead(partition.replica)
+                    self._start_leading(partition.replica)
         self._schemas.tick(self._replicas.by_name.get(TopicPartition(SCHEMAS_TOPIC, 0)))
         self._log_outage()
         if self._probed_at is not None and self._clock.seconds() >= self._probed_at + self._probe_pause_s(context):
@@ -235,13 +235,13 @@ class Tiers(NodeService, ReplicaListener):
     def leader_changed(self, replica: Replica, before: tuple[Term, Voter | None]) -> None:
         self.closing(replica)
         if replica.leads:
-            self._lead(replica)
+            self._start_leading(replica)
 
     def closing(self, replica: Replica) -> None:
-        self._others.remove(replica)
+        self._other_leaders.remove(replica)
         partition = self._led.pop(replica.group, None)
         if partition is not None:
-            self._deleted.note_end(partition)
+            self._cleaner.note_end(partition)
             partition.close()
 
     def _tiered_partition(self, replica: Replica) -> tuple[str, int] | None:
@@ -252,13 +252,13 @@ class Tiers(NodeService, ReplicaListener):
         is_used = topic_id in state.tiered and topic_id not in state.tier_purges
         return (topic_id, tp[1]) if tp is not None and is_used else None
 
-    def _lead(self, replica: Replica) -> None:
+    def _start_leading(self, replica: Replica) -> None:
         if self._context is not None and (tp := self._tiered_partition(replica)) is not None:
-            self._others.remove(replica)
+            self._other_leaders.remove(replica)
             partition = TieredPartition(replica, self._identity.cluster, *tp, self._context)
             replica.tier = self._led[replica.group] = partition
         else:
-            self._others.add(replica)
+            self._other_leaders.add(replica)
 
     def _announce(self, replica: Replica) -> None:
         self._to_announce[replica] = None
@@ -292,11 +292,11 @@ class Tiers(NodeService, ReplicaListener):
     # ── the cluster's folder ────────────────────────────────────────────────────────────────────────────────────────
 
     def _probe_pause_s(self, context: TierContext) -> float:
-        """Seconds between probes. While they fail, the pause grows with the time for which they have."""
+        """The interval between probes. While they fail, it grows with the duration of the failure."""
         if self._failing_since is not None:
             return min(MAX_PAUSE_S, max(FAILING_PROBE_S, (self._clock.seconds() - self._failing_since) / 4))
         is_usual = context.id_object.is_verified and not context.store.failures.keys() & {"list", "get"}
-        return PROBE_S if is_usual and not self._deleted.has_work else FAILING_PROBE_S
+        return PROBE_S if is_usual and not self._cleaner.has_work else FAILING_PROBE_S
 
     async def _probe(self, context: TierContext) -> None:
         prefix, known = cluster_prefix(self._identity.cluster), set(self._view.state.tiered)
@@ -313,9 +313,11 @@ class Tiers(NodeService, ReplicaListener):
             try:
                 await self._write_snapshots()
             except Exception:  # not `finally`, which would also run when a stopped node's coroutine is collected
-                await self._deleted.work()  # a bucket that is over its quota takes no object before this
+                await (
+                    self._cleaner.work()
+                )  # a bucket that is over its quota accepts no upload until objects are deleted
                 raise
-            await self._deleted.work()
+            await self._cleaner.work()
             has_failed = context.id_object.is_wrong
         except (StoreError, NebulaError):
             pass  # the store or the ID object has recorded its failure, and the next probe tries again
@@ -391,13 +393,13 @@ class Tiers(NodeService, ReplicaListener):
         rows = [row for each in listed if (row := each.kept()) is not None]
         knows_deleted = self._is_controller and (self.health.may_change() or not self._view.state.tiered)
         try:
-            rows += await self._deleted.kept() if self._context is not None else ()
+            rows += await self._cleaner.kept() if self._context is not None else ()
         except StoreError as error:
             raise TierRefused(f"{error}.") from error
         return {"rows": rows, "listed": len(listed) + knows_deleted, "tiered": self._count_partitions() + 1}
 
     async def _purge(self, topic_id: str) -> None:
-        self._deleted.end_grace(topic_id)
+        self._cleaner.end_grace(topic_id)
         for partition in self._led.values():
             partition.end_grace(topic_id)
 
@@ -484,10 +486,10 @@ class Tiers(NodeService, ReplicaListener):
         if self._has_read_footers:
             for partition in led:
                 partition.footers_read_until = 0
-        deadline, rest, errors = self._clock.seconds() + FOOTERS_S, iter(led), list[str]()
+        deadline, remaining, errors = self._clock.seconds() + FOOTER_CHECK_S, iter(led), list[str]()
 
         async def read() -> None:
-            for partition in rest:
+            for partition in remaining:
                 try:
                     await partition.read_footers(deadline)
                 except StoreError as error:

@@ -25,11 +25,11 @@ from nebula.buckets import ObjectMissing, ObjectStore, StoreError
 T = TypeVar("T")
 StoreOperation = Literal["get", "put", "list", "delete"]
 THREADS = 4
-"""Concurrent requests of one kind: downloads, uploads, and all others."""
-FAILURES_IN_A_ROW = 3
+"""The number of threads in each of the three pools: downloads, uploads, and other requests."""
+MAX_CONSECUTIVE_FAILURES = 3
 """The consecutive failures after which queued requests fail unsent.
 Otherwise each would wait for its own timeout at a hung store."""
-FORGOTTEN_S = 180.0
+FAILURE_EXPIRY_S = 180.0
 """Seconds after which a failure no longer counts. A request that is still needed has been retried by then."""
 FAILING_S = 3.0
 """Seconds for which requests must have failed before that is a problem."""
@@ -73,7 +73,7 @@ class _Pool:
     idle: list[Thread[StoreRequest]]
     queue: deque[StoreRequest] = field(default_factory=deque)
     failures: int = 0
-    unused: int = 0
+    held_back: int = 0
     """Threads that are kept idle, because the link is slow."""
 
 
@@ -108,8 +108,8 @@ class TierStore:
 
     @property
     def failures(self) -> dict[StoreOperation, StoreFailure]:
-        """The failures that continue. Only a success of the same operation ends one."""
-        since = self._seconds() - FORGOTTEN_S
+        """The current failures, by operation. Only a success of the same operation ends one."""
+        since = self._seconds() - FAILURE_EXPIRY_S
         self._failures = {operation: each for operation, each in self._failures.items() if each.latest > since}
         return self._failures
 
@@ -122,7 +122,7 @@ class TierStore:
                 pool.idle.pop().stop()
 
     def _dispatch(self, pool: _Pool) -> None:
-        while pool.queue and len(pool.idle) > pool.unused:
+        while pool.queue and len(pool.idle) > pool.held_back:
             request = pool.queue.popleft()
             request.began = self._seconds()
             request.thread = pool.idle.pop()
@@ -150,7 +150,9 @@ class TierStore:
         pool.failures = pool.failures + 1 if has_failed else 0
         if request.operation == "put":
             self._adapt_to_link(pool, self._seconds() - request.began, has_failed)
-        abandoned = [pool.queue.popleft() for _ in range(len(pool.queue) if pool.failures >= FAILURES_IN_A_ROW else 0)]
+        abandoned = [
+            pool.queue.popleft() for _ in range(len(pool.queue) if pool.failures >= MAX_CONSECUTIVE_FAILURES else 0)
+        ]
         self._dispatch(pool)
         if error is None:
             done.callback(result)
@@ -161,9 +163,9 @@ class TierStore:
 
     def _adapt_to_link(self, pool: _Pool, seconds: float, has_failed: bool) -> None:
         if seconds > SLOW_UPLOAD_S:
-            pool.unused = min(THREADS - 1, pool.unused + 1)
+            pool.held_back = min(THREADS - 1, pool.held_back + 1)
         elif not has_failed and seconds < SLOW_UPLOAD_S / 2:
-            pool.unused = max(0, pool.unused - 1)
+            pool.held_back = max(0, pool.held_back - 1)
 
     def _record(self, request: StoreRequest, error: str | None) -> None:
         earlier = self._failures.pop(request.operation, None)

@@ -23,7 +23,7 @@ def _cold_end(replica: Replica) -> Offset:
 
 
 def must_discard(replica: Replica, state: ClusterState) -> bool:
-    """Whether a leader has records that are only in the bucket, and its topic has given those up."""
+    """Whether a leader has records that are only in the bucket, although its topic no longer keeps such records."""
     tp = state.topics.by_group.get(replica.group)
     if tp is None or not replica.serving or _cold_end(replica) <= replica.log_start:
         return False

@@ -21,11 +21,13 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from nebula.broker.trust.secret import Secret
 from nebula.model import NodeName
 
-ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
+P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 """The order of the P-256 group (SEC 2, 2.4.2)."""
-ALWAYS = datetime(2020, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
-"""An authority has no end of its own (RFC 5280, 4.1.2.5): it ends with the secret.
-All nodes compute the same certificate."""
+AUTHORITY_VALIDITY = datetime(2020, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, 23, 59, 59, tzinfo=UTC)
+"""An authority's certificate never expires (RFC 5280, 4.1.2.5): it is valid for as long as the secret is in use.
+
+The dates are constant, so that all nodes compute the same certificate.
+"""
 LIFETIME = timedelta(days=90)
 SKEW = timedelta(days=30)
 """The clock skew that certificates tolerate; they are also renewed this long before they expire.
@@ -42,15 +44,17 @@ class Authority:
     """The authority of a secret for one purpose."""
 
     def __init__(self, secret: Secret, purpose: str) -> None:
-        number = int.from_bytes(secret.derive(f"authority {purpose}", 48)) % (ORDER - 1) + 1  # FIPS 186-5, A.2.1
+        number = int.from_bytes(secret.derive(f"authority {purpose}", 48)) % (P256_ORDER - 1) + 1  # FIPS 186-5, A.2.1
         self._key = ec.derive_private_key(number, ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Nebula {purpose}")])
         public = self._key.public_key()
-        self._signer = x509.AuthorityKeyIdentifier.from_issuer_public_key(public)
-        builder = _builder(name, name, public, 1, *ALWAYS).add_extension(
-            x509.BasicConstraints(True, None), critical=True
+        self._key_identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(public)
+        builder = _builder(name, name, public, 1, *AUTHORITY_VALIDITY).add_extension(
+            x509.BasicConstraints(ca=True, path_length=None), critical=True
         )
-        builder = builder.add_extension(self._signer, critical=False).add_extension(_usage(signs=True), critical=True)
+        builder = builder.add_extension(self._key_identifier, critical=False).add_extension(
+            _key_usage(signs=True), critical=True
+        )
         self.certificate = builder.sign(self._key, SHA256(), ecdsa_deterministic=True)
 
     def cross_sign(self, successor: Authority) -> x509.Certificate:
@@ -58,24 +62,25 @@ class Authority:
         so that clients which trust this one trust both."""
         name, key = self.certificate.subject, successor.certificate.public_key()
         assert isinstance(key, ec.EllipticCurvePublicKey)
-        builder = _builder(name, name, key, x509.random_serial_number(), *ALWAYS)
-        builder = builder.add_extension(x509.BasicConstraints(True, None), critical=True)
-        builder = builder.add_extension(self._signer, critical=False).add_extension(_usage(signs=True), critical=True)
+        builder = _builder(name, name, key, x509.random_serial_number(), *AUTHORITY_VALIDITY)
+        builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        builder = builder.add_extension(self._key_identifier, critical=False).add_extension(
+            _key_usage(signs=True), critical=True
+        )
         return builder.sign(self._key, SHA256())
 
     def issue(self, names: Sequence[x509.GeneralName], now: datetime) -> tuple[x509.Certificate, bytes]:
-        """A new certificate for a server under these names, which may also show it as a client,
-        and its private key as PEM."""
+        """Issue a certificate for these names, valid for servers and clients. Return it with its private key as PEM."""
         key = ec.generate_private_key(ec.SECP256R1())
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, str(names[0].value)[:64])])
-        serial, begin, end = x509.random_serial_number(), now - SKEW, now + LIFETIME
-        builder = _builder(subject, self.certificate.subject, key.public_key(), serial, begin, end)
-        uses = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
+        serial, not_before, not_after = x509.random_serial_number(), now - SKEW, now + LIFETIME
+        builder = _builder(subject, self.certificate.subject, key.public_key(), serial, not_before, not_after)
+        extended_usage = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH])
         for extension, critical in (
-            (x509.BasicConstraints(False, None), True),
-            (_usage(signs=False), True),
-            (uses, False),
-            (self._signer, False),
+            (x509.BasicConstraints(ca=False, path_length=None), True),
+            (_key_usage(signs=False), True),
+            (extended_usage, False),
+            (self._key_identifier, False),
             (x509.SubjectAlternativeName(names), False),
         ):
             builder = builder.add_extension(extension, critical)
@@ -86,16 +91,21 @@ class Authority:
 
 
 def _builder(
-    subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, serial: int, begin: datetime, end: datetime
+    subject: x509.Name,
+    issuer: x509.Name,
+    key: ec.EllipticCurvePublicKey,
+    serial: int,
+    not_before: datetime,
+    not_after: datetime,
 ) -> x509.CertificateBuilder:
     """A builder with the fields common to all certificates.
     Python 3.13 rejects certificates without key identifiers."""
     builder = x509.CertificateBuilder(subject_name=subject, issuer_name=issuer, public_key=key, serial_number=serial)
-    builder = builder.not_valid_before(begin).not_valid_after(end)
+    builder = builder.not_valid_before(not_before).not_valid_after(not_after)
     return builder.add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
 
 
-def _usage(signs: bool) -> x509.KeyUsage:
+def _key_usage(signs: bool) -> x509.KeyUsage:
     """The key usage extension: signing certificates, or signing handshakes."""
     return x509.KeyUsage(
         digital_signature=not signs,

@@ -1,4 +1,4 @@
-"""Certificates and private keys in files, in each of the forms in which authorities hand them out.
+"""Reads certificates and private keys from files, in the formats that certificate authorities use.
 
 - PEM: as many certificates and keys as there are in the file, in any order, with any text around them,
   also with a byte-order mark or in UTF-16, as editors save it.
@@ -15,10 +15,10 @@ from typing import Any, NamedTuple
 
 from nebula.text_files import byte_order_mark
 
-BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)\n-----END \1-----", re.DOTALL)
-PKCS12 = b"\x02\x01\x03\x30"
-"""Near the beginning of each such file (RFC 7292, 4): its version."""
-JAVA = b"\xfe\xed\xfe\xed"
+PEM_BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\n(.*?)\n-----END \1-----", re.DOTALL)
+PKCS12_VERSION = b"\x02\x01\x03\x30"
+"""The encoded version, which is near the beginning of every PKCS#12 file (RFC 7292, 4)."""
+JAVA_KEYSTORE_MAGIC = b"\xfe\xed\xfe\xed"
 """The beginning of a Java keystore."""
 ENCRYPTED = (
     "its private key is encrypted: specify a file with the passphrase (passwordFile=FILE), or decrypt the key: "
@@ -44,22 +44,22 @@ class Contents(NamedTuple):
 
 
 def read_file(path: str, password: bytes | None = None) -> Contents:
-    """The certificates and keys in a file. :param password: the pass phrase of encrypted keys.
+    """Read the certificates and keys in a file. `password` is the passphrase of encrypted keys.
 
-    :raises OSError: it cannot be read. :raises UnusableFile: it has neither, or they cannot be taken.
+    :raises OSError: it cannot be read. :raises UnusableFile: it contains neither, or they cannot be parsed.
     """
     with open(path, "rb") as file:
         data = file.read()
-    found = Contents([], [])
-    blocks = BLOCK.findall(_ascii(data))
+    contents = Contents([], [])
+    blocks = PEM_BLOCK.findall(_normalize_pem(data))
     if not blocks:
-        _take_binary(data, password, found)
+        _parse_binary(data, password, contents)
     for kind, body in blocks:
-        _take_block(kind, body, password, found)
-    if not found.certificates and not found.keys:
+        _parse_pem_block(kind, body, password, contents)
+    if not contents.certificates and not contents.keys:
         kinds = ", ".join(sorted({kind.decode().lower() for kind, _body in blocks}))
         raise UnusableFile(f"it contains neither a certificate nor a private key, only: {kinds}")
-    return found
+    return contents
 
 
 def trusting_context(path: str) -> ssl.SSLContext:
@@ -68,12 +68,12 @@ def trusting_context(path: str) -> ssl.SSLContext:
     :raises OSError: it cannot be read. :raises UnusableFile: it has no certificates.
     """
     with open(path, "rb") as file:
-        is_marked = bool(byte_order_mark(file.read(4))[0])
-    if not is_marked:
+        has_byte_order_mark = bool(byte_order_mark(file.read(4))[0])
+    if not has_byte_order_mark:
         try:
             return ssl.create_default_context(cafile=path)
         except ssl.SSLError:
-            pass  # no PEM as OpenSSL reads it
+            pass  # OpenSSL cannot parse the file as PEM
     certificates = read_file(path).certificates
     if not certificates:
         raise UnusableFile("it contains a private key, but no certificate")
@@ -87,33 +87,33 @@ def _as_pem(certificate: Any) -> str:
     return text.decode()
 
 
-def _ascii(data: bytes) -> bytes:
-    """PEM is ASCII. So it is the same in UTF-16 without the zeros, and at each end of a line."""
+def _normalize_pem(data: bytes) -> bytes:
+    """Strip the zero bytes of UTF-16 and the whitespace around lines. PEM is ASCII, so nothing else changes."""
     return b"\n".join(line.strip() for line in data.replace(b"\0", b"").splitlines())
 
 
-def _take_block(kind: bytes, body: bytes, password: bytes | None, found: Contents) -> None:
+def _parse_pem_block(kind: bytes, body: bytes, password: bytes | None, contents: Contents) -> None:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import load_pem_private_key, pkcs7
 
     pem = b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (kind, body, kind)
     try:
         if kind in (b"CERTIFICATE", b"X509 CERTIFICATE"):
-            found.certificates.append(x509.load_pem_x509_certificate(pem))
-        elif kind == b"TRUSTED CERTIFICATE":  # behind the certificate stands for what OpenSSL trusts it
+            contents.certificates.append(x509.load_pem_x509_certificate(pem))
+        elif kind == b"TRUSTED CERTIFICATE":  # OpenSSL's trust settings follow the DER value, whose header has 4 bytes
             data = b64decode(body)
-            found.certificates.append(x509.load_der_x509_certificate(data[: 4 + int.from_bytes(data[2:4])]))
+            contents.certificates.append(x509.load_der_x509_certificate(data[: 4 + int.from_bytes(data[2:4])]))
         elif kind in (b"PKCS7", b"CMS"):
-            found.certificates.extend(pkcs7.load_pem_pkcs7_certificates(pem))
+            contents.certificates.extend(pkcs7.load_pem_pkcs7_certificates(pem))
         elif kind.endswith(b"PRIVATE KEY"):
-            found.keys.append(_opened(load_pem_private_key, pem, password))
+            contents.keys.append(_load_private_key(load_pem_private_key, pem, password))
     except UnusableFile:
         raise
-    except Exception as error:  # the library has many kinds, and some are no ValueError
+    except Exception as error:  # `cryptography` raises many types, and not all are ValueErrors
         raise UnusableFile(f"its {kind.decode().lower()} is corrupt, or of an unknown type: {error}") from error
 
 
-def _opened(load: Callable[..., Any], data: bytes, password: bytes | None) -> Any:
+def _load_private_key(load: Callable[..., Any], data: bytes, password: bytes | None) -> Any:
     """A private key, which may be encrypted."""
     try:
         return load(data, None)
@@ -126,29 +126,29 @@ def _opened(load: Callable[..., Any], data: bytes, password: bytes | None) -> An
         raise UnusableFile("the passphrase does not decrypt its private key") from None
 
 
-def _take_binary(data: bytes, password: bytes | None, found: Contents) -> None:
+def _parse_binary(data: bytes, password: bytes | None, contents: Contents) -> None:
     from cryptography import x509
     from cryptography.hazmat.primitives.serialization import load_der_private_key, pkcs7
 
-    if data.startswith(JAVA):
+    if data.startswith(JAVA_KEYSTORE_MAGIC):
         raise UnusableFile(
             "it is a Java keystore: convert it to a .p12 file with `keytool -importkeystore -deststoretype PKCS12`"
         )
-    if PKCS12 in data[:16]:
-        _take_pkcs12(data, password, found)
+    if PKCS12_VERSION in data[:16]:
+        _parse_pkcs12(data, password, contents)
         return
     readers: tuple[tuple[list[Any], Callable[[], list[Any]]], ...] = (
-        (found.certificates, lambda: [x509.load_der_x509_certificate(data)]),
-        (found.keys, lambda: [_opened(load_der_private_key, data, password)]),
-        (found.certificates, lambda: list(pkcs7.load_der_pkcs7_certificates(data))),
+        (contents.certificates, lambda: [x509.load_der_x509_certificate(data)]),
+        (contents.keys, lambda: [_load_private_key(load_der_private_key, data, password)]),
+        (contents.certificates, lambda: list(pkcs7.load_der_pkcs7_certificates(data))),
     )
-    for into, read in readers:
+    for destination, read in readers:
         try:
-            into.extend(read())
+            destination.extend(read())
             return
         except UnusableFile:
             raise
-        except Exception:  # it is of another kind
+        except Exception:  # try the next format
             continue
     raise UnusableFile(
         "it is empty"
@@ -157,7 +157,7 @@ def _take_binary(data: bytes, password: bytes | None, found: Contents) -> None:
     )
 
 
-def _take_pkcs12(data: bytes, password: bytes | None, found: Contents) -> None:
+def _parse_pkcs12(data: bytes, password: bytes | None, contents: Contents) -> None:
     from cryptography.hazmat.primitives.serialization import pkcs12
 
     for attempt in dict.fromkeys((password, None, b"")):
@@ -166,8 +166,8 @@ def _take_pkcs12(data: bytes, password: bytes | None, found: Contents) -> None:
         except ValueError:
             continue
         own = [store.cert] if store.cert is not None else []
-        found.certificates.extend(each.certificate for each in (*own, *store.additional_certs))
-        found.keys.extend([store.key] if store.key is not None else [])
+        contents.certificates.extend(each.certificate for each in (*own, *store.additional_certs))
+        contents.keys.extend([store.key] if store.key is not None else [])
         return
     if password is None:
         raise PassphraseRequired(ENCRYPTED)

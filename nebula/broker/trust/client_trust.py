@@ -1,5 +1,7 @@
-"""ClientTrust: the certificates that this node shows to clients.
-Their authority is another one than that of the nodes."""
+"""ClientTrust: the certificates that this node presents to clients.
+
+Their authority differs from that of the certificates for peers.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +30,8 @@ from nebula.model import StartRefused
 HTTP = b"http/1.1"
 MAX_CHAIN_LENGTH = 3
 """The number of secret rotations for which a client's trusted certificate keeps working."""
-ALWAYS = ("localhost", "127.0.0.1", "::1")
-"""Names under which clients on the same machine reach it."""
+LOOPBACK_NAMES = ("localhost", "127.0.0.1", "::1")
+"""The names by which clients on the same machine reach the node."""
 
 
 def client_authorities(secrets: Sequence[Secret]) -> bytes:
@@ -73,16 +75,16 @@ class ClientTrust:
     ) -> None:
         """:param client_ca: a file with the certificates that sign those of clients.
         :raises StartRefused: it cannot be read.
-        :param kept: a file for the certificates by which clients that trust a former authority trust this one."""
-        self._kept = kept
+        :param kept: the file in which the cross-signed certificates are saved."""
+        self._chain_path = kept
         self._authority: Authority | None = None
         self._chain: list[x509.Certificate] = _stored_certificates(kept)
         self._client_ca = client_ca
-        self._clients_signed_by: Any = None
+        self._client_trust_root: Any = None
         self._client_authorities: set[x509.Certificate] = set()
         self.on_client_ca_removed: Callable[[], None] = lambda: None
         """Called when a certificate has been removed from the file `client_ca`."""
-        self._names = tuple(dict.fromkeys((*names, *ALWAYS)))
+        self._names = tuple(dict.fromkeys((*names, *LOOPBACK_NAMES)))
         self._now = now
         self.use(secrets)
         self._watched = (
@@ -92,7 +94,7 @@ class ClientTrust:
     def _read_client_ca(self) -> None:
         """:raises StartRefused: the file holds no certificates."""
         found = read_client_ca(self._client_ca)
-        self._clients_signed_by = trustRootFromCertificates(
+        self._client_trust_root = trustRootFromCertificates(
             [Certificate(X509.from_cryptography(each)) for each in found]
         )
         self._options.clear()
@@ -102,50 +104,52 @@ class ClientTrust:
             self.on_client_ca_removed()
 
     def tick(self) -> None:
-        """Believe other authorities for clients, if the file with them has changed."""
+        """Reload the CA certificates for clients if their file has changed."""
         if self._watched is not None:
             self._watched.tick()
 
     def use(self, secrets: Sequence[Secret]) -> None:
         """Present certificates from the first secret's authority from now on.
         Clients that trust the previous authority keep working."""
-        before, self._authority = self._authority, Authority(secrets[0], "clients")
-        own = self._authority.certificate.public_key()
-        if before is not None and before.certificate.public_key() != own:
-            self._chain = [before.cross_sign(self._authority), *self._chain][:MAX_CHAIN_LENGTH]
-            self._keep()
-        if self._chain and self._chain[0].public_key() != own:
+        previous, self._authority = self._authority, Authority(secrets[0], "clients")
+        public_key = self._authority.certificate.public_key()
+        if previous is not None and previous.certificate.public_key() != public_key:
+            self._chain = [previous.cross_sign(self._authority), *self._chain][:MAX_CHAIN_LENGTH]
+            self._save_chain()
+        if self._chain and self._chain[0].public_key() != public_key:
             self._chain = []
         self._options: dict[str, tuple[datetime, CertificateOptions]] = {}
         """For each of the node's addresses, the renewal time and the TLS options to use until then."""
 
     @property
     def former(self) -> str:
-        """The certificates by which clients that trust a former authority trust this one, as PEM;
-        empty if there are none."""
+        """The cross-signed certificates, as PEM, for clients that trust a former authority; empty if there are none."""
         return b"".join(each.public_bytes(Encoding.PEM) for each in self._chain).decode()
 
     def adopt(self, former: str) -> None:
         """Adopt another node's cross-signed certificates, if this node has none.
         Anything that is not a certificate is ignored."""
-        found = []
+        certificates = []
         with suppress(ValueError):
-            found = x509.load_pem_x509_certificates(former.encode()) if former else []
-        own = self._authority.certificate.public_key() if self._authority is not None else None
-        if found and not self._chain and found[0].public_key() == own:
-            self._chain = found[:MAX_CHAIN_LENGTH]
+            certificates = x509.load_pem_x509_certificates(former.encode()) if former else []
+        public_key = self._authority.certificate.public_key() if self._authority is not None else None
+        if certificates and not self._chain and certificates[0].public_key() == public_key:
+            self._chain = certificates[:MAX_CHAIN_LENGTH]
             self._options.clear()
-            self._keep()
+            self._save_chain()
 
-    def _keep(self) -> None:
+    def _save_chain(self) -> None:
         """Save the certificates for the next start.
         Clients need them only until they are updated, so a full disk is not fatal."""
-        if self._kept:
-            with suppress(OSError), open(self._kept, "wb") as file:
+        if self._chain_path:
+            with suppress(OSError), open(self._chain_path, "wb") as file:
                 file.write(self.former.encode())
 
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
-        """The node's side of one connection. Clients may connect to any address of a node that listens everywhere."""
+        """Create the server side of a TLS connection.
+
+        A node that listens on all interfaces has a certificate for each local address.
+        """
         self.tick()
         local_address = getattr(protocol.transport.getHost(), "host", "localhost")
         if local_address not in self._options or is_due(self._options[local_address][0], self._now()):
@@ -153,15 +157,15 @@ class ClientTrust:
         return self._options[local_address][1].serverConnectionForTLS(protocol)
 
     def _issue(self, local_address: str) -> tuple[datetime, CertificateOptions]:
-        names = [_general(name) for name in dict.fromkeys((*self._names, local_address))]
+        names = [_general_name(name) for name in dict.fromkeys((*self._names, local_address))]
         now = self._now()
         assert self._authority is not None
         certificate, key = self._authority.issue(names, now)
-        own = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
+        private_certificate = PrivateCertificate.loadPEM(key + certificate.public_bytes(Encoding.PEM))
         options = CertificateOptions(
-            privateKey=own.privateKey.original,
-            certificate=own.original,
-            trustRoot=self._clients_signed_by,
+            privateKey=private_certificate.privateKey.original,
+            certificate=private_certificate.original,
+            trustRoot=self._client_trust_root,
             extraCertChain=[X509.from_cryptography(each) for each in self._chain],
         )
         options.requireCertificate = False  # a client without one authenticates by SASL
@@ -176,7 +180,7 @@ def select_alpn_protocol(_connection: Connection, offered: Sequence[bytes]) -> A
 
 
 def _stored_certificates(path: str) -> list[x509.Certificate]:
-    """The certificates that were kept; none if there are none."""
+    """Load the saved cross-signed certificates. Return an empty list if the file is missing or invalid."""
     try:
         with open(path, "rb") as file:
             return x509.load_pem_x509_certificates(file.read())
@@ -184,8 +188,8 @@ def _stored_certificates(path: str) -> list[x509.Certificate]:
         return []
 
 
-def _general(name: str) -> x509.GeneralName:
-    """A host as certificates have it."""
+def _general_name(name: str) -> x509.GeneralName:
+    """Convert a host name or an IP address to a subject alternative name."""
     try:
         return x509.IPAddress(ip_address(name))
     except ValueError:

@@ -1,5 +1,7 @@
 """NodeTrust: TLS between nodes.
-Each side shows a certificate by the authority for nodes, and the certificate has the node's name."""
+
+Each side presents a certificate that contains its node's name, and that the authority for nodes has issued.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +58,7 @@ class NodeTrust:
         self.stage = stage
         """The security stage. Before CLOSED, nodes without the secret are trusted as well."""
         self.lost: set[NodeName] = set()
-        """Nodes that this one has dialled last in vain, because one of the two does not believe the other."""
+        """The peers to which the latest connection attempt failed, because one side does not trust the other."""
         self.was_dialled = False
         """Whether a node has asked for this one by name in a TLS handshake, even if that failed."""
         self._now = now
@@ -81,30 +83,29 @@ class NodeTrust:
         self.roots = trustRootFromCertificates(
             [Certificate.loadPEM(each.certificate.public_bytes(Encoding.PEM)) for each in self._authorities]
         )
-        self._listening = CertificateOptions(
+        self._server_options = CertificateOptions(
             privateKey=self._own_certificate.privateKey.original,
             certificate=self._own_certificate.original,
             trustRoot=self.roots,
             raiseMinimumTo=TLSVersion.TLSv1_3,
         )
-        self._listening.requireCertificate = (
-            False  # a joining node has none; `believes` decides which peers are trusted
-        )
-        self._listening.getContext().set_tlsext_servername_callback(self._note_name)
-        self._dialling: dict[NodeName, Any] = {}
+        # A joining node has no certificate. `believes` decides which peers are trusted.
+        self._server_options.requireCertificate = False
+        self._server_options.getContext().set_tlsext_servername_callback(self._on_server_name)
+        self._client_options: dict[NodeName, Any] = {}
 
-    def _note_name(self, connection: Connection) -> None:
+    def _on_server_name(self, connection: Connection) -> None:
         self.was_dialled |= connection.get_servername() == host_name(self._node).encode()
 
     def _renew_if_due(self) -> None:
-        """Replace the certificate in time."""
+        """Renew the certificate if it expires soon."""
         if is_due(self._renew_at, self._now()):
             self._renew()
 
     def serverConnectionForTLS(self, protocol: Any) -> Connection:
         """Create the server side of a TLS connection. `believes` later checks the peer's certificate, if it has one."""
         self._renew_if_due()
-        return self._listening.serverConnectionForTLS(protocol)
+        return self._server_options.serverConnectionForTLS(protocol)
 
     def believes(self, connection: Connection, node: NodeName) -> bool:
         """Whether the peer presented a certificate for `node` from an authority that is still trusted,
@@ -118,14 +119,14 @@ class NodeTrust:
     def towards(self, node: NodeName) -> Any:
         """The TLS options for connecting to `node`. The handshake fails if a different node responds."""
         self._renew_if_due()
-        if node not in self._dialling:
-            self._dialling[node] = optionsForClientTLS(
+        if node not in self._client_options:
+            self._client_options[node] = optionsForClientTLS(
                 host_name(node),
                 self.roots,
                 self._own_certificate,
                 extraCertificateOptions={"raiseMinimumTo": TLSVersion.TLSv1_3},
             )
-        return self._dialling[node]
+        return self._client_options[node]
 
 
 def _has_issued(authority: Authority, certificate: x509.Certificate) -> bool:

@@ -111,18 +111,18 @@ class OwnCertificates:
         return self._by_name.get(local_address, self._default).serverConnectionForTLS(protocol)
 
     def _read(self) -> None:
-        found, problems = self._load_pairs()
-        if not found:
+        pairs, problems = self._load_pairs()
+        if not pairs:
             raise UnusableFile("; ".join(problems))
         now = self._now()
-        found.sort(key=lambda each: (each.is_valid(now), each.certificate.not_valid_after_utc))
-        by_name = {name: each for each in found for name in names_of(each.certificate)}
-        presented = {**by_name, "": found[-1]}
+        pairs.sort(key=lambda each: (each.is_valid(now), each.certificate.not_valid_after_utc))
+        by_name = {name: each for each in pairs for name in names_of(each.certificate)}
+        presented = {**by_name, "": pairs[-1]}
         self._refuse_invalid_replacement(presented, now)
-        used = {id(each): each for each in (*by_name.values(), found[-1])}
+        used = {id(each): each for each in (*by_name.values(), pairs[-1])}
         options = {number: self._options_of(each) for number, each in used.items()}
         self._by_name = {name: options[id(each)] for name, each in by_name.items()}
-        self._default = options[id(found[-1])]
+        self._default = options[id(pairs[-1])]
         self._presented = presented
         self.certificates = [each.certificate for each in used.values()]
         self.ends = {each.certificate: each.not_after for each in used.values()}
@@ -161,15 +161,15 @@ class OwnCertificates:
         return found, problems if found or problems else [_explain_missing_pair(combined, self.location)]
 
     def _options_of(self, presented: _CertifiedKey) -> CertificateOptions:
-        more: dict[str, Any] = {"method": getattr(SSL, self.files.method)} if self.files.method else {}
+        extra_options: dict[str, Any] = {"method": getattr(SSL, self.files.method)} if self.files.method else {}
         if self.files.dh_parameters:
-            more["dhParameters"] = DiffieHellmanParameters.fromFile(FilePath(self.files.dh_parameters))
+            extra_options["dhParameters"] = DiffieHellmanParameters.fromFile(FilePath(self.files.dh_parameters))
         options = CertificateOptions(
             privateKey=PKey.from_cryptography_key(presented.key),
             certificate=X509.from_cryptography(presented.certificate),
             extraCertChain=[X509.from_cryptography(each) for each in presented.chain],
             contextForServerName=self._context_for,
-            **more,
+            **extra_options,
         )
         options.getContext().set_alpn_select_callback(select_alpn_protocol)
         return options
@@ -204,7 +204,7 @@ def name_of(certificate: x509.Certificate) -> str:
 
 
 def _pairs(contents: Contents) -> Iterator[tuple[Any, x509.Certificate]]:
-    """Each key with its certificates. The files of an authority often have the same one twice."""
+    """Pair each certificate with its key. Duplicates, which are common in an authority's files, are skipped."""
     keys = {_fingerprint(key.public_key()): key for key in contents.keys}
     for certificate in dict.fromkeys(contents.certificates):
         key = keys.get(_fingerprint(certificate.public_key()))

@@ -1,7 +1,7 @@
 """The secret of a cluster: the file that holds it, and the keys that are derived from it.
 
-The file has one secret a line. The first is used, the others are accepted too: so a secret is replaced without a stop.
-Every node gets the new one as its second line, then as its first, and then the old one is removed.
+The file has one secret per line. The first is used, and the others are also accepted, so a secret can be replaced
+without downtime: every node gets the new secret as its second line, then as its first, and then the old one is removed.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ MIN_LENGTH = 32
 Anyone who can connect to a node can guess without limit, so it must be random and long."""
 MIN_DISTINCT_CHARACTERS = 8
 """The minimum number of distinct characters, because "aaaa…" is long but easy to guess."""
-MAKE = "generate one with `openssl rand -hex 32`"
-NUMBERED = re.compile(rb"(\d{1,9})-[0-9a-f]{64}")
-"""A secret that `nebula secret rotate` has made."""
+GENERATE_ADVICE = "generate one with `openssl rand -hex 32`"
+GENERATED_SECRET = re.compile(rb"(\d{1,9})-[0-9a-f]{64}")
+"""The form of a secret that `nebula secret rotate` generates: its rotation number, and random digits."""
 
 
 class Secret:
-    """One secret. It never shows itself, so that no log can contain it."""
+    """A cluster secret. Its `repr` hides the value, so that no log can contain it."""
 
     __slots__ = ("_text",)
 
@@ -44,7 +44,7 @@ class Secret:
         return HKDF(SHA256(), size, b"nebula cluster secret", purpose.encode()).derive(self._text)
 
     def reveal(self) -> str:
-        """The secret itself: for a node's file, and for nothing else."""
+        """Return the secret's text. It must never be logged."""
         return self._text.decode("ascii", "surrogateescape")
 
     @property
@@ -55,8 +55,8 @@ class Secret:
     @property
     def number(self) -> int:
         """The number of rotations that led to this secret; 0 for one that an operator created."""
-        found = NUMBERED.fullmatch(self._text)
-        return int(found[1]) if found else 0
+        match = GENERATED_SECRET.fullmatch(self._text)
+        return int(match[1]) if match else 0
 
     @property
     def rank(self) -> tuple[int, bytes]:
@@ -79,16 +79,16 @@ def generate_next_secret(numbers: Iterable[int]) -> Secret:
 
 
 def write_secrets(path: str, secrets: Sequence[Secret]) -> None:
-    """Replace a file by one with these secrets, at once. :raises OSError: it cannot be written."""
+    """Replace the secret file atomically. :raises OSError: the file cannot be written."""
     path = os.path.realpath(path)
-    new = f"{path}.new"
+    temporary_path = f"{path}.new"
     data = "".join(f"{secret.reveal()}\n" for secret in secrets).encode("ascii", "surrogateescape")
     with changing_directory(os.path.dirname(path), exclusive=True):  # the workers of a machine share the file
-        with open(new, "wb", opener=lambda name, flags: os.open(name, flags | os.O_TRUNC, 0o600)) as file:
+        with open(temporary_path, "wb", opener=lambda name, flags: os.open(name, flags | os.O_TRUNC, 0o600)) as file:
             file.write(data)
             file.flush()
             os.fsync(file.fileno())
-        os.replace(new, path)
+        os.replace(temporary_path, path)
 
 
 def admin_password(secret: Secret) -> str:
@@ -115,13 +115,13 @@ def read_secrets(path: str) -> tuple[Secret, ...]:
         )
     lines = data.split()
     if not lines:
-        raise StartRefused(f"NEB-1209 secret_file: {path} is empty; {MAKE}")
+        raise StartRefused(f"NEB-1209 secret_file: {path} is empty; {GENERATE_ADVICE}")
     for number, line in enumerate(lines, 1):
         if b"\0" in data and len(line) < MIN_LENGTH:
             raise StartRefused(f"NEB-1209 secret_file: {path} is UTF-16 or binary. {SAVE}")
         if len(line) < MIN_LENGTH or len(set(line)) < MIN_DISTINCT_CHARACTERS:
             raise StartRefused(
                 f"NEB-1209 secret_file: secret {number} in {path} is too weak: "
-                f"it needs {MIN_LENGTH} random characters; {MAKE}"
+                f"it needs {MIN_LENGTH} random characters; {GENERATE_ADVICE}"
             )
     return tuple(map(Secret, lines))

@@ -1,7 +1,8 @@
-"""JoinToken: what a new node is given, so that it gets the cluster's secret by itself.
+"""JoinToken: the credential with which a new node obtains the cluster secret.
 
-``neb1.AUTHORITY.ID.SECRET``. With the public key of the authority for nodes the new node knows its cluster before it
-says anything. With the secret it proves that it was invited. The nodes keep only a digest of that.
+A token has the form ``neb1.AUTHORITY.ID.SECRET``. The new node verifies the cluster with AUTHORITY, the public key of
+the authority for nodes, before it sends anything. It then authenticates with SECRET, of which the nodes store only a
+digest.
 """
 
 from __future__ import annotations
@@ -18,30 +19,32 @@ from nebula.broker.trust.secret import Secret
 from nebula.model import NebulaError
 
 KIND = "neb1"
-LASTS_S = 3600
-"""How long a token is taken."""
+PART_LENGTHS = [44, 8, 43]
+"""The number of characters in AUTHORITY, ID and SECRET."""
+TOKEN_LIFETIME_S = 3600
+"""The lifetime of a token."""
 
 
 class NoToken(NebulaError):
-    """This text is no token."""
+    """The text is not a valid join token."""
 
 
 class JoinToken(NamedTuple):
     authority: str
-    """The public key by which the nodes' certificates are signed."""
+    """The public key of the authority that signs the nodes' certificates."""
     id: str
     """The token's public identifier, which grants no access."""
     secret: str
 
     @classmethod
     def make(cls, authority: str) -> JoinToken:
-        return cls(authority, os.urandom(4).hex(), _text(os.urandom(32)))
+        return cls(authority, os.urandom(4).hex(), _to_base64url(os.urandom(32)))
 
     @classmethod
     def parse(cls, text: str) -> JoinToken:
-        """The token that was written like this. :raises NoToken: it is none, or a part of it is missing."""
+        """Parse a token's text. :raises NoToken: the text is malformed or truncated."""
         kind, *parts = text.strip().split(".")
-        if kind != KIND or len(parts) != 3 or [len(part) for part in parts] != [44, 8, 43]:
+        if kind != KIND or [len(part) for part in parts] != PART_LENGTHS:
             raise NoToken(f"a token begins with {KIND} and has four parts separated by dots")
         return cls(*parts)
 
@@ -55,7 +58,7 @@ class JoinToken(NamedTuple):
 
     @property
     def public_key(self) -> bytes:
-        """The authority's, as a point of P-256. :raises ValueError: it is none."""
+        """The authority's public key, as a compressed P-256 point. :raises ValueError: it is not valid Base64."""
         return urlsafe_b64decode(self.authority)
 
 
@@ -65,10 +68,10 @@ def digest_of(secret: str) -> str:
 
 
 def authority_of(secret: Secret) -> str:
-    """How tokens name the authority for nodes of a secret."""
+    """The public key of a secret's authority for nodes, encoded as in a token."""
     key = Authority(secret, "nodes").certificate.public_key()
-    return _text(key.public_bytes(Encoding.X962, PublicFormat.CompressedPoint))
+    return _to_base64url(key.public_bytes(Encoding.X962, PublicFormat.CompressedPoint))
 
 
-def _text(data: bytes) -> str:
+def _to_base64url(data: bytes) -> str:
     return urlsafe_b64encode(data).decode().rstrip("=")

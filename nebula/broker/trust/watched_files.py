@@ -26,12 +26,12 @@ class WatchedFiles:
     """A description of the files, for messages."""
     _paths: Callable[[], Iterable[str]]
     _read: Callable[[], None]
-    """Loads their content. It is called at once, and its errors are raised."""
+    """Loads the files. The constructor calls it too, and raises its errors."""
     _seconds: Callable[[], float] = monotonic
 
     def __attrs_post_init__(self) -> None:
         self._checked_at = self._seconds()
-        self._stamps = self._stamps_now()
+        self._file_stats = self._stat_files()
         self._error = ""
         """The reason why the current files are not used, until it is logged.
         They may be in the middle of being replaced."""
@@ -42,14 +42,14 @@ class WatchedFiles:
         if self._seconds() - self._checked_at < CHECK_INTERVAL_S:
             return
         self._checked_at = self._seconds()
-        stamps = self._stamps_now()
-        if stamps == self._stamps:
+        file_stats = self._stat_files()
+        if file_stats == self._file_stats:
             if self._error:
                 text = "{files} cannot be used: {error}. The previously loaded contents stay in use"
                 self.log.error(text, files=self._location, error=self._error)
                 self._error = ""
             return
-        self._stamps, self._error = stamps, ""
+        self._file_stats, self._error = file_stats, ""
         try:
             self._read()
         except (OSError, ValueError, SSL.Error, StartRefused) as error:
@@ -59,16 +59,16 @@ class WatchedFiles:
 
     def forget(self) -> None:
         """Read the files again at the next check, even if they have not changed."""
-        self._stamps = []
+        self._file_stats = []
 
-    def _stamps_now(self) -> list[tuple[str, int, int, int]]:
+    def _stat_files(self) -> list[tuple[str, int, int, int]]:
         """The metadata of each file that changes when the file is replaced or written."""
-        found = []
+        stats = []
         for path in self._paths():
             try:
-                now = os.stat(path)
+                stat = os.stat(path)
             except OSError:
-                found.append((path, 0, 0, 0))
+                stats.append((path, 0, 0, 0))
             else:
-                found.append((path, now.st_mtime_ns, now.st_size, now.st_ino))
-        return found
+                stats.append((path, stat.st_mtime_ns, stat.st_size, stat.st_ino))
+        return stats

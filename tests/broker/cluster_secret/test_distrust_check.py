@@ -7,7 +7,7 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.distrust_check import AFTER_S, DistrustCheck
+from nebula.broker.cluster_secret.distrust_check import GRACE_PERIOD_S, DistrustCheck
 from nebula.broker.kafka.connection_limits import ConnectionLimits
 
 TIER = "quick"
@@ -27,7 +27,7 @@ class DistrustCheckTests(SynchronousTestCase):
             (0, 1, 1),
             (1, 2, 1),
             (0, 3, 1),
-            (0, 3 + AFTER_S, 0),
+            (0, 3 + GRACE_PERIOD_S, 0),
             (0, 60, 0),
             (1, 61, 1),
         ):

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.cluster_secret.invitations import Invitations
 from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.trust.secret import Secret
-from nebula.broker.trust.token import LASTS_S, JoinToken, NoToken, authority_of, digest_of
+from nebula.broker.trust.token import TOKEN_LIFETIME_S, JoinToken, NoToken, authority_of, digest_of
 from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
 from nebula.cluster.state import ClusterState
 from nebula.levels import FIFTH, FOURTH
@@ -48,7 +48,7 @@ class TokensTests(SynchronousTestCase):
             self.node.cluster.state.level = level
             self.assertFalse(tokens.admits(token.id, token.digest))
             for revoke in (
-                lambda: setattr(self, "now_ms", self.now_ms + LASTS_S * 1000),
+                lambda: setattr(self, "now_ms", self.now_ms + TOKEN_LIFETIME_S * 1000),
                 lambda: setattr(self, "secret", self.secret + "'"),
                 lambda: self.do(tokens.revoke(token.id)),
             ):

@@ -18,7 +18,9 @@ class LookTests(SynchronousTestCase):
     def test_the_first_login_is_looked_after(self) -> None:
         """If this failed, the password of `admin` could stay the one of the old secret after a rotation."""
         security: Any = NodeSecurity.__new__(NodeSecurity)
-        security._listeners, security._rotation, security._distrust, security._first = (Mock() for _ in range(4))
+        security._listeners, security._rotation, security._distrust, security._first_credentials = (
+            Mock() for _ in range(4)
+        )
         security._rekeying = security._changeover = security._previous_certificate = None
         security.tick()
-        security._first.tick.assert_called_once_with()
+        security._first_credentials.tick.assert_called_once_with()

@@ -9,7 +9,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.cluster_secret.rotation import LEAVES_S, Rotation, RotationOrder
+from nebula.broker.cluster_secret.rotation import EXPULSION_GRACE_S, Rotation, RotationOrder
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.trust.secret import Secret, generate_next_secret, read_secrets, write_secrets
 from nebula.model import NebulaError
@@ -87,7 +87,7 @@ class RotationOrderTests(SynchronousTestCase):
         ordered = self.order("n3")
         self.assertEqual(self.told, [("n2", "secrets_writable"), ("n3", "expelled")])
         self.assertNoResult(ordered)
-        self.clock.pump([0.1] * round(LEAVES_S / 0.1 + 1))
+        self.clock.pump([0.1] * round(EXPULSION_GRACE_S / 0.1 + 1))
         self.successResultOf(ordered)
         self.assertIn(("n2", "rotate"), self.told)
         self.assertNotIn(("n3", "rotate"), self.told)

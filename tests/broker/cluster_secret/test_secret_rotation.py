@@ -88,7 +88,7 @@ class Nodes:
             if to in self.away or sender in self.away or lost < 0.1:
                 return answer.errback(NebulaError("the link broke"))
             try:
-                said = self.nodes[to]._heard(*what)
+                said = self.nodes[to]._on_peer_step(*what)
             except NebulaError:
                 return answer.errback(Failure())
             return answer.errback(NebulaError("the link broke")) if lost < 0.2 else answer.callback(said)

@@ -12,7 +12,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.cluster_secret import calls, node_security
-from nebula.broker.cluster_secret.distrust_check import AFTER_S
+from nebula.broker.cluster_secret.distrust_check import GRACE_PERIOD_S
 from nebula.broker.cluster_secret.node_security import NodeSecurity, secure_start
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
@@ -302,7 +302,7 @@ class NewSecretTests(SecuredCase):
             self.linked.update(linked)
             for _ in range(2):
                 self.security.tick()
-                self.clock.advance(AFTER_S)
+                self.clock.advance(GRACE_PERIOD_S)
             self.assertEqual(
                 (bool(self.clients.connections.closed), self.clients.close_all.called), (expected, expected)
             )

@@ -7,9 +7,9 @@ from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors import sources
-from nebula.broker.mirrors.compaction_changes import CLOSE_S, CompactionChanges, PossibleLosses
+from nebula.broker.mirrors.compaction_changes import CLOSE_FOLLOWING_S, CompactionChanges, PossibleLosses
 from nebula.broker.mirrors.comparison import MAX_LINES, STILL_S, Comparison, Stillness, obstacle_details
-from nebula.broker.mirrors.log_comparison import FRESH_S, LogComparison
+from nebula.broker.mirrors.log_comparison import MAX_LAG_S, LogComparison
 from nebula.broker.mirrors.polled_jobs import LEASE_S, MAX_JOBS, WAIT_S, PolledJobs
 from nebula.broker.mirrors.requests import parse_mirror_request
 from nebula.broker.mirrors.types import LocalLog, MirrorRefused
@@ -110,8 +110,8 @@ class LogRangeTests(SynchronousTestCase):
         evidence."""
         for changes, expected in (
             ({}, ""),
-            ({"lag_seconds": FRESH_S}, ""),
-            ({"lag_seconds": FRESH_S + 1}, "checking"),
+            ({"lag_seconds": MAX_LAG_S}, ""),
+            ({"lag_seconds": MAX_LAG_S + 1}, "checking"),
             ({"end": 2}, "lag"),
             ({"end": 2, "source_end": 2}, "lag"),  # the source has grown since the last fetch
             ({"end": 4}, "checking stopped"),
@@ -138,7 +138,11 @@ def compacted(seconds):
 class CompactionChangeTests(SynchronousTestCase):
     def test_which_changes_may_leave_other_records(self):
         """If this failed, tombstones could expire uncopied under a new config, or every change would be a loss."""
-        changes, long, short = CompactionChanges(), compacted(2 * CLOSE_S + 1), compacted(2 * CLOSE_S)
+        changes, long, short = (
+            CompactionChanges(),
+            compacted(2 * CLOSE_FOLLOWING_S + 1),
+            compacted(2 * CLOSE_FOLLOWING_S),
+        )
         changes.note_configs("followed", 0)
         for old, new, expected in (
             ({}, {}, [False, False]),
@@ -149,16 +153,18 @@ class CompactionChangeTests(SynchronousTestCase):
             (short, long, [True, True]),
         ):
             self.assertEqual(
-                [changes.may_differ(name, old, new, CLOSE_S) for name in ("followed", "other")], expected, (old, new)
+                [changes.may_differ(name, old, new, CLOSE_FOLLOWING_S) for name in ("followed", "other")],
+                expected,
+                (old, new),
             )
 
     def test_a_lag_or_a_pause_ends_close_following(self):
         """If this failed, a change during an outage of the mirror would count as harmless."""
         for lag, pause, expected in (
-            (CLOSE_S, CLOSE_S, False),
-            (CLOSE_S + 1, 1, True),
+            (CLOSE_FOLLOWING_S, CLOSE_FOLLOWING_S, False),
+            (CLOSE_FOLLOWING_S + 1, 1, True),
             (None, 1, True),
-            (0, CLOSE_S + 1, True),
+            (0, CLOSE_FOLLOWING_S + 1, True),
         ):
             changes = CompactionChanges()
             changes.note_configs("orders", 0)

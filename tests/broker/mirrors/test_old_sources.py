@@ -13,7 +13,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors.access_copy import copy_quotas
 from nebula.broker.mirrors.comparison import Comparison, limited
-from nebula.broker.mirrors.fetch_session import LEADER_ONLY, MAX_FETCH_BYTES, FetchSession, WantedPartition
+from nebula.broker.mirrors.fetch_session import LAST_LEADER_ONLY_VERSION, MAX_FETCH_BYTES, FetchSession, WantedPartition
 from nebula.broker.mirrors.source_logs import Diverged, check_epoch, source_batches
 from nebula.broker.mirrors.topic_copy import copied_configs
 from nebula.broker.mirrors.types import MirrorRefused
@@ -181,7 +181,7 @@ class FetchTests(SynchronousTestCase):
             self.assertEqual(broker.sent(), (0, ["a0"], []))
         broker.fetch({"a0": 0}, responses=response(preferred_read_replica=2))
         broker.fetch({"a0": 0})
-        self.assertEqual((broker.version, broker.sent()), (LEADER_ONLY, (0, ["a0"], [])))
+        self.assertEqual((broker.version, broker.sent()), (LAST_LEADER_ONLY_VERSION, (0, ["a0"], [])))
         broker.connection = FakeBroker()
         self.failureResultOf(broker.fetch({"a0": 0}), ConnectionLost)
 

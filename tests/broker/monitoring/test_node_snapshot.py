@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators.lag import PartitionLag
 from nebula.broker.http.console.merged_events import MergedEvents, recent_changes
 from nebula.broker.http.console.tables import BadRequest, patch, table
-from nebula.broker.monitoring.group_reports import _partition, _with_commit
+from nebula.broker.monitoring.group_reports import _partition_row, _with_commit
 from nebula.broker.monitoring.node_report import VersionedRows
 from nebula.broker.monitoring.node_snapshot import NodeSnapshot, Rate
 
@@ -171,7 +171,7 @@ class MergedTests(SynchronousTestCase):
     def test_a_group_that_is_quicker_than_the_look_at_it(self) -> None:
         """Broken: the console says that a group has read further than the partition's end."""
         lag = _with_commit(PartitionLag("billing", "orders", 0, committed=9, end=11, seconds=0.1), 12)
-        row = _partition(("orders", 0), 12, lag, None)
+        row = _partition_row(("orders", 0), 12, lag, None)
         self.assertEqual((row["committed"], row["end"], row["lag"]), (12, 12, 0))
 
 

@@ -65,7 +65,7 @@ class SliceTests(SynchronousTestCase):
 
         def tick():
             self.visited.append(self.clock.seconds())
-            self.clock.rightNow += 2 * housekeeping.TURN_S
+            self.clock.rightNow += 2 * housekeeping.TIME_SLICE_S
 
         service = housekeeping.HousekeepingService(self.clock, lambda: [SimpleNamespace(tick=tick)] * 3, lambda: 1.0)
         service.startService()

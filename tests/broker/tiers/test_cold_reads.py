@@ -165,7 +165,7 @@ class CheckTests(ColdCase):
 
     def test_a_check_that_runs_out_of_time(self):
         """If this failed, an unfinished check would pass for a whole one, or not download the oldest object."""
-        self.patch(service, "FOOTERS_S", 0)
+        self.patch(service, "FOOTER_CHECK_S", 0)
         self.assertEqual(self.report("tier/check")["unread"], 4)
         self.trim(2)
         self.bucket.failing = {"get": self.second}

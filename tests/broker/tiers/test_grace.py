@@ -87,7 +87,7 @@ class Lease(ShortProbes):
 class Footers(TierCase):
     def test_a_check_continues(self):
         """If this failed, checks of a large bucket would time out, or would never reach its newest objects."""
-        self.enterContext(mock.patch.object(service, "FOOTERS_S", 0.01))
+        self.enterContext(mock.patch.object(service, "FOOTER_CHECK_S", 0.01))
         self.fill()
         self.scene.tier_rules = False
         name = self.bucket.names()[-1]

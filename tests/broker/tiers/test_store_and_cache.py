@@ -5,8 +5,8 @@ from __future__ import annotations
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.tiers.cache import IN_USE_S, MAX_IN_USE_S, MIN_SIZE, WANTED_S, ObjectCache
-from nebula.broker.tiers.store import FAILING_S, FAILURES_IN_A_ROW, FORGOTTEN_S, SLOW_UPLOAD_S, THREADS
+from nebula.broker.tiers.cache import DEMAND_TIMEOUT_S, IN_USE_S, MAX_IN_USE_S, MIN_SIZE, ObjectCache
+from nebula.broker.tiers.store import FAILING_S, FAILURE_EXPIRY_S, MAX_CONSECUTIVE_FAILURES, SLOW_UPLOAD_S, THREADS
 from nebula.buckets import ObjectMissing, StoreError
 from nebula.cluster.tiering import ListedObject
 from nebula.records.tier_objects import placeholder_object
@@ -39,7 +39,7 @@ class StoreTests(StoreCase):
             self.failureResultOf(put, StoreError)
             self.failureResultOf(get, ObjectMissing)
             self.assertEqual({name: each.has_lasted for name, each in self.store.failures.items()}, {"put": has_lasted})
-        self.now += FORGOTTEN_S
+        self.now += FAILURE_EXPIRY_S
         self.assertEqual((self.store.failures, self.store.requests["put", "error"]), ({}, 3))
 
     def test_queued_requests_fail_unsent(self):
@@ -49,7 +49,7 @@ class StoreTests(StoreCase):
         self.finish()
         for each in requests:
             self.failureResultOf(each, StoreError)
-        self.assertEqual(len(self.bucket.requests), THREADS + FAILURES_IN_A_ROW - 1)
+        self.assertEqual(len(self.bucket.requests), THREADS + MAX_CONSECUTIVE_FAILURES - 1)
 
     def test_a_slow_link(self):
         """If this failed, uploads would time out together, stop altogether, or stay serial."""
@@ -117,7 +117,7 @@ class CacheTests(StoreCase):
         """If this failed, slow readers would starve a waiting one, or objects would be downloaded for nobody."""
         dropped = self.get(0, 1, 2)[2]
         waiting = Deferred.fromCoroutine(self.cache.load(self, self.listed(3, 10 * MIN_SIZE)))
-        for self.now in (WANTED_S + 1, MAX_IN_USE_S + 1):
+        for self.now in (DEMAND_TIMEOUT_S + 1, MAX_IN_USE_S + 1):
             self.assertNoResult(waiting)
             self.get(0, 1)
             self.tick(self.now)

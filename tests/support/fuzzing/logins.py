@@ -20,7 +20,7 @@ from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.kafka.auth.plain import PlainExchange
-from nebula.broker.kafka.auth.scram import BY_TOKEN, ScramExchange
+from nebula.broker.kafka.auth.scram import TOKEN_EXTENSION, ScramExchange
 from nebula.cluster.access.users import SetCredential
 from nebula.cluster.groups.classic.member import topics_of
 from nebula.gossip.seal import Seal
@@ -120,7 +120,7 @@ def _question(data: bytes) -> None:
 
 
 LOGINS = {
-    "scram": Parser(_scram, [_dialogue("alice"), _dialogue("t", BY_TOKEN)], (CredentialsRejected,)),
+    "scram": Parser(_scram, [_dialogue("alice"), _dialogue("t", TOKEN_EXTENSION)], (CredentialsRejected,)),
     "plain": Parser(_plain, [b"\0alice\0secret", b"alice\0alice\0secret"], (CredentialsRejected,)),
     "bearer": _bearer(),
     "sealed": Parser(_seal(), [Seal([b"k" * 32], "n2", 1, random.Random(2)).close(b"ping")]),

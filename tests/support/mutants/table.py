@@ -523,7 +523,7 @@ OTHERS = (
            acls._decide, "(rule.allow, rule)", "(not rule.allow, rule)",
            (Test("cluster.test_acls.DecisionTests.test_the_order_of_the_decision"),)),
     Mutant("a login goes on with a password that was changed meanwhile",
-           ScramExchange._finish, "self._credential(self._user, self._mechanism) != self._known", "False",
+           ScramExchange._finish, "self._credential(self._user, self._mechanism) != self._expected", "False",
            (Test("broker.kafka.auth"),)),
 )
 # fmt: on

@@ -33,7 +33,7 @@ REPEATED_S = 60.0
 """Seconds for which an identical authentication or denial is not logged again."""
 MAX_RECENT_EVENTS = 10_000
 """The number of events remembered for deduplication. When it is exceeded, all are forgotten."""
-NAMES = 100
+MAX_NAMES_PER_LINE = 100
 """The maximum number of names per line. One request may create 2,000 topics."""
 MAX_TEXT_LENGTH = 256
 """The maximum length of a logged string. Clients choose the user names that are logged."""
@@ -49,6 +49,8 @@ class Actor(Protocol):
 
 
 class Audit:
+    """Writes a node's audit events to its log or to a file."""
+
     log = Logger(namespace=AUDIT_LOGGER)
     warnings = LimitedWarnings()
 
@@ -59,19 +61,19 @@ class Audit:
         self._node = node
         self._seconds = seconds
         self._write = self._writer_for(destination)
-        self._until = 0.0
+        self._period_end = 0.0
         self._counts: Counter[str] = Counter()
         """Lines of each kind in this period, also those that were left out."""
         self._logged_at: dict[tuple[str, ...], float] = {}
         """When each authentication or denial was last logged."""
 
     def login(self, actor: Actor, mechanism: str, refused: str = "") -> None:
-        """Log an authentication attempt. On failure, `refused` is the reason and `who.principal` the claimed name."""
-        self._once("login", actor, mechanism, (), refused)
+        """Log an authentication attempt. On failure, `refused` is the reason and `actor.principal` the claimed name."""
+        self._write_unless_repeated("login", actor, mechanism, (), refused)
 
     def denied(self, actor: Actor, operation: str, resource: str) -> None:
         """Log a denied operation: ``denied(caller, "Write", "Topic:orders")``."""
-        self._once("denied", actor, operation, (resource,), "no right")
+        self._write_unless_repeated("denied", actor, operation, (resource,), "no right")
 
     def changed(self, actor: Actor, what: str, names: Iterable[str], refused: str = "") -> None:
         """Log a change to topics, configs, ACLs, users or similar: ``changed(caller, "CreateTopics", ["orders"])``.
@@ -82,13 +84,13 @@ class Audit:
 
     def tick(self) -> None:
         """Log how many lines were omitted in the period that has ended. Called about once a second."""
-        if self._counts and self._seconds() >= self._until:
+        if self._counts and self._seconds() >= self._period_end:
             for event, count in self._counts.items():
                 if count > LINES:
                     self._write({**self._row("left out"), "what": event, "count": count - LINES})
             self._counts.clear()
 
-    def _once(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
+    def _write_unless_repeated(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         now, key = self._seconds(), (event, actor.principal, actor.host, what, refused, *names)
         if now - self._logged_at.get(key, -REPEATED_S) < REPEATED_S:
             return
@@ -100,29 +102,29 @@ class Audit:
     def _write_event(self, event: str, actor: Actor, what: str, names: tuple[str, ...], refused: str) -> None:
         self.tick()
         if not self._counts:
-            self._until = self._seconds() + PERIOD_S
+            self._period_end = self._seconds() + PERIOD_S
         kind = what if what == "OffsetCommit" else event  # many consumers that start must not displace other changes
         self._counts[kind] += 1
         if self._counts[kind] > LINES:
             return
         row = {
             **self._row(event),
-            "who": _cut(actor.principal),
-            "from": _cut(actor.host.lstrip("/")),
-            "what": _cut(what),
+            "who": _truncate(actor.principal),
+            "from": _truncate(actor.host.lstrip("/")),
+            "what": _truncate(what),
         }
         if names:
-            row["names"] = [_cut(name) for name in names[:NAMES]]
-        if len(names) > NAMES:
-            row["more"] = len(names) - NAMES
+            row["names"] = [_truncate(name) for name in names[:MAX_NAMES_PER_LINE]]
+        if len(names) > MAX_NAMES_PER_LINE:
+            row["more"] = len(names) - MAX_NAMES_PER_LINE
         row["outcome"] = "refused" if refused else "done"
         if refused:
-            row["why"] = _cut(refused)
+            row["why"] = _truncate(refused)
         self._write(row)
 
     def _row(self, event: str) -> dict[str, Any]:
-        at = datetime.fromtimestamp(time(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-        return {"ts": at, "node": self._node, "event": event}
+        timestamp = datetime.fromtimestamp(time(), UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        return {"ts": timestamp, "node": self._node, "event": event}
 
     def _writer_for(self, destination: str) -> Callable[[dict[str, Any]], None]:
         if destination == "off":
@@ -130,7 +132,7 @@ class Audit:
         if destination == "log":
             return self._to_log
         try:
-            file = _File(destination, self._lost)
+            file = _AuditFile(destination, self._on_write_error)
         except OSError as error:
             raise StartRefused(f"NEB-1206 audit_log: cannot write {destination}: {error.strerror}") from error
         return lambda row: file.emit(logging.makeLogRecord({"msg": json.dumps(row)}))
@@ -139,31 +141,33 @@ class Audit:
         details = " ".join(f"{name}={json.dumps(value)}" for name, value in row.items() if name not in ("ts", "node"))
         self.log.info("audit: {said}", said=details, audit=row)
 
-    def _lost(self, error: BaseException | None) -> None:
+    def _on_write_error(self, error: BaseException | None) -> None:
         self.warnings.warn(self.log, "audit", "the audit log cannot be written: {error}", error=error)
 
 
-def _cut(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= MAX_TEXT_LENGTH else text[:MAX_TEXT_LENGTH] + "…"
 
 
-class _File(WatchedFileHandler):
+class _AuditFile(WatchedFileHandler):
     """A log file that only this process's user can access. It is reopened when logrotate has moved it."""
 
-    def __init__(self, path: str, lost: Callable[[BaseException | None], None]) -> None:
-        self._lost = lost
+    def __init__(self, path: str, on_write_error: Callable[[BaseException | None], None]) -> None:
+        self._on_write_error = on_write_error
         super().__init__(path, encoding="utf-8")
 
     def _open(self) -> Any:
-        return open(self.baseFilename, self.mode, encoding=self.encoding, opener=lambda p, f: os.open(p, f, 0o600))
+        return open(
+            self.baseFilename, self.mode, encoding=self.encoding, opener=lambda path, flags: os.open(path, flags, 0o600)
+        )
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write a line. A failure does not stop the node."""
         try:
             super().emit(record)
         except OSError as error:  # the file was moved, and cannot be reopened
-            self._lost(error)
+            self._on_write_error(error)
 
     def handleError(self, record: logging.LogRecord) -> None:
-        """Called by `emit` where a write failed."""
-        self._lost(sys.exc_info()[1])
+        """Report a failed write. `emit` calls this."""
+        self._on_write_error(sys.exc_info()[1])

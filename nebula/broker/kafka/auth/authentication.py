@@ -41,11 +41,11 @@ if TYPE_CHECKING:
     from nebula.broker.kafka.auth.bearer import Verifier
     from nebula.broker.process.clock import Timer
 
-CAUGHT_UP_S = 5.0
+CATCH_UP_TIMEOUT_S = 5.0
 """How long authentication waits for a newly started node to load the users; less than client timeouts."""
 
 
-FIRST = "admin"
+FIRST_USER = "admin"
 """The name of the first user."""
 
 
@@ -85,7 +85,7 @@ class Authenticator(ClusterListener):
         """The sessions of connected, authenticated clients."""
         self.client_ca_version = 0
         """How often a certificate authority was removed from `client_ca`."""
-        self._verifier = self._bearers(fetches)
+        self._verifier = self._create_verifier(fetches)
         self._rules = parse_rules(self._settings.certificate_users)
         self.wall_ms = wall_ms
         self._is_creating_first_user = False
@@ -99,15 +99,15 @@ class Authenticator(ClusterListener):
         """Create the user `admin` if the cluster has no users. Clients that connect meanwhile wait for that."""
         cluster = self._cluster
 
-        def made(outcome: Result) -> None:
+        def on_created(outcome: Result) -> None:
             if "error" not in outcome:
-                self.log.info("created the cluster's first user: {user}", user=FIRST)
-                cluster.submit(credential(FIRST, password, "SCRAM-SHA-512")).addErrback(failed)
+                self.log.info("created the cluster's first user: {user}", user=FIRST_USER)
+                cluster.submit(credential(FIRST_USER, password, "SCRAM-SHA-512")).addErrback(failed)
 
         def failed(failure: Failure) -> None:
             failure.trap(NebulaError)
             text = "could not create the first user, {user}: {error}. Restart the node"
-            self.log.warn(text, user=FIRST, error=failure.getErrorMessage())
+            self.log.warn(text, user=FIRST_USER, error=failure.getErrorMessage())
 
         def finished(_none: None) -> None:
             self._is_creating_first_user = False
@@ -115,18 +115,18 @@ class Authenticator(ClusterListener):
 
         if not cluster.state.access.users.credentials:
             self._is_creating_first_user = True
-            made_by = cluster.submit(credential(FIRST, password, first=True))
-            made_by.addCallbacks(made, failed).addBoth(finished)
+            submitted = cluster.submit(credential(FIRST_USER, password, first=True))
+            submitted.addCallbacks(on_created, failed).addBoth(finished)
 
     def first_with(self, known: Iterable[str]) -> list[str]:
         """The mechanisms for which `admin` has one of these passwords."""
-        mine, known = self._passwords(FIRST), list(known)
-        return [mechanism for mechanism, made in mine.items() if any(fits(each, made) for each in known)]
+        credentials, known = self._passwords(FIRST_USER), list(known)
+        return [mechanism for mechanism, stored in credentials.items() if any(fits(each, stored) for each in known)]
 
     def replace_first(self, mechanisms: Iterable[str], password: str) -> None:
         """Set this password for `admin` with these mechanisms. On failure, the caller retries."""
         for mechanism in mechanisms:
-            replaced = self._cluster.submit(credential(FIRST, password, mechanism))
+            replaced = self._cluster.submit(credential(FIRST_USER, password, mechanism))
             replaced.addErrback(lambda failure: failure.trap(NebulaError))
 
     def credentials_changed(self) -> None:
@@ -162,33 +162,33 @@ class Authenticator(ClusterListener):
         required = self._authorizer.enabled
         return AuthenticationSession(connection, self, needed=required) if required or self._optional else None
 
-    def _bearers(self, fetches: JobRunner) -> Verifier | None:
+    def _create_verifier(self, fetches: JobRunner) -> Verifier | None:
         """Create the bearer token verifier; None without OAuth. :raises StartRefused: a setting is missing, or the keys
         are unavailable.
         """
-        s = self._settings
-        if not uses_oauth(s):
+        settings = self._settings
+        if not uses_oauth(settings):
             return None
         # PyJWT takes long to import, and few nodes need it.
         from nebula.broker.kafka.auth.bearer import Provider, Verifier
 
-        provider = Provider(s.oauth_keys, fetches, self.clock.seconds, self.credentials_changed)
-        return Verifier(provider, s.oauth_issuer, s.oauth_audience)
+        provider = Provider(settings.oauth_keys, fetches, self.clock.seconds, self.credentials_changed)
+        return Verifier(provider, settings.oauth_issuer, settings.oauth_audience)
 
     def mechanisms(self, connection: KafkaConnection) -> dict[str, Callable[[], Exchange]]:
         """The mechanisms that a connection may use, by name. Those that send a password or token itself require TLS."""
         from nebula.broker.kafka.auth.scram import ScramExchange  # scramp takes long to import, and few nodes need it
 
         credential = partial(self.credential_for, connection.address)
-        known: dict[str, Callable[[], Exchange]] = {
+        factories: dict[str, Callable[[], Exchange]] = {
             name: partial(ScramExchange, name, credential, self._tokens) for name in HASHES
         }
         if connection.certificate is not None:
-            known["PLAIN"] = partial(self.plain, connection.address)
+            factories["PLAIN"] = partial(self.plain, connection.address)
             verifier = self._verifier
             if verifier is not None:
-                known["OAUTHBEARER"] = lambda: self._bearer(verifier)
-        return known
+                factories["OAUTHBEARER"] = lambda: self._bearer_exchange(verifier)
+        return factories
 
     def plain(self, address: str) -> PlainExchange:
         """Start a SASL/PLAIN exchange with a client at `address`."""
@@ -213,7 +213,7 @@ class Authenticator(ClusterListener):
             raise CredentialsRejected("this node does not accept bearer tokens")
         return Reply(b"", self._verifier.verify(token))
 
-    def _bearer(self, verifier: Verifier) -> Exchange:
+    def _bearer_exchange(self, verifier: Verifier) -> Exchange:
         from nebula.broker.kafka.auth.bearer import BearerExchange
 
         return BearerExchange(verifier)
@@ -283,14 +283,18 @@ class Authenticator(ClusterListener):
         node is not rejected. Return False if the node has not caught up.
         """
         cluster = self._cluster
-        await cluster.wait_until(lambda: cluster.caught_up and not self._is_creating_first_user, CAUGHT_UP_S)
+        await cluster.wait_until(lambda: cluster.caught_up and not self._is_creating_first_user, CATCH_UP_TIMEOUT_S)
         await cluster.wait_for_seen_topics()
         return cluster.caught_up
 
 
-def uses_oauth(s: NodeSettings) -> bool:
+def uses_oauth(settings: NodeSettings) -> bool:
     """Whether OAuth is configured. :raises StartRefused: only some of its settings are given."""
-    given = {"oauth_keys": s.oauth_keys, "oauth_issuer": s.oauth_issuer, "oauth_audience": s.oauth_audience}
+    given = {
+        "oauth_keys": settings.oauth_keys,
+        "oauth_issuer": settings.oauth_issuer,
+        "oauth_audience": settings.oauth_audience,
+    }
     missing = [name for name, value in given.items() if not value]
     if 0 < len(missing) < len(given):
         raise StartRefused(f"NEB-1206 {missing[0]} is missing: OAuth requires it together with {', '.join(given)}")
@@ -304,11 +308,11 @@ def uses_oauth(s: NodeSettings) -> bool:
 # that matches no rule is rejected. Rules see names as parsed by `cryptography`, never as text in which a comma could be
 # part of a name.
 
-SUBJECT = {
+SUBJECT_ATTRIBUTES = {
     "CN": x509.NameOID.COMMON_NAME, "OU": x509.NameOID.ORGANIZATIONAL_UNIT_NAME, "O": x509.NameOID.ORGANIZATION_NAME,
     "UID": x509.NameOID.USER_ID, "EMAIL": x509.NameOID.EMAIL_ADDRESS,
 }  # fmt: skip
-OTHERS: dict[str, type[x509.DNSName] | type[x509.UniformResourceIdentifier]] = {
+ALTERNATIVE_NAMES: dict[str, type[x509.DNSName] | type[x509.UniformResourceIdentifier]] = {
     "DNS": x509.DNSName,
     "URI": x509.UniformResourceIdentifier,
 }
@@ -318,13 +322,15 @@ NameRule = tuple[tuple[str, re.Pattern[str]], ...]
 
 def parse_rules(texts: Sequence[str]) -> tuple[NameRule, ...]:
     """:raises StartRefused: a rule is not valid."""
-    return tuple(map(_rule, texts))
+    return tuple(map(_parse_rule, texts))
 
 
-def _rule(text: str) -> NameRule:
+def _parse_rule(text: str) -> NameRule:
     parts = [part.strip().partition("=")[::2] for part in text.split(",")]
-    if text.count(USER) != 1 or any(name not in (*SUBJECT, *OTHERS) or not value for name, value in parts):
-        names = ", ".join((*SUBJECT, *OTHERS))
+    if text.count(USER) != 1 or any(
+        name not in (*SUBJECT_ATTRIBUTES, *ALTERNATIVE_NAMES) or not value for name, value in parts
+    ):
+        names = ", ".join((*SUBJECT_ATTRIBUTES, *ALTERNATIVE_NAMES))
         raise StartRefused(
             f"NEB-1206 certificate_users: {text!r} is not a rule such as CN={USER},OU=services; "
             f"valid attributes: {names}"
@@ -335,30 +341,30 @@ def _rule(text: str) -> NameRule:
 def user_of(certificate: x509.Certificate, rules: Sequence[NameRule]) -> AuthenticatedUser:
     """Map a certificate to a user. :raises CredentialsRejected: no rule matches."""
     for rule in rules:
-        found = [_fit(pattern, _names(certificate, name)) for name, pattern in rule]
-        if None not in found:
-            (user,) = [group for groups in found if groups is not None for group in groups]
+        matches = [_match_one(pattern, _names(certificate, name)) for name, pattern in rule]
+        if None not in matches:
+            (user,) = [group for groups in matches if groups is not None for group in groups]
             return AuthenticatedUser(user, int(certificate.not_valid_after_utc.timestamp() * 1000))
     raise CredentialsRejected(f"no rule matches its certificate for {certificate.subject.rfc4514_string()[:200]}")
 
 
 def _names(certificate: x509.Certificate, name: str) -> list[str]:
-    if name in SUBJECT:
-        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(SUBJECT[name])]
+    if name in SUBJECT_ATTRIBUTES:
+        return [str(each.value) for each in certificate.subject.get_attributes_for_oid(SUBJECT_ATTRIBUTES[name])]
     try:
         others = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return []
-    return [str(each) for each in others.get_values_for_type(OTHERS[name])]
+    return [str(each) for each in others.get_values_for_type(ALTERNATIVE_NAMES[name])]
 
 
-def _fit(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
+def _match_one(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | None:
     """The captured groups of the only matching name. None if no name matches, or if several do, which is ambiguous."""
-    fits = [match.groups() for match in map(pattern.fullmatch, names) if match is not None]
-    return fits[0] if len(fits) == 1 else None
+    matches = [match.groups() for match in map(pattern.fullmatch, names) if match is not None]
+    return matches[0] if len(matches) == 1 else None
 
 
-EACH, ALL = 10, 100
+MAX_USER_FAILURES, MAX_ADDRESS_FAILURES = 10, 100
 """The limits per minute and address: failures of one user, and failures or failing users in total."""
 PERIOD_S = 60.0
 MAX_COUNTED_NAMES = 50_000
@@ -369,9 +375,9 @@ Beyond it, only existing counters are updated."""
 class Failures:
     """Locks out a user at an address after repeated authentication failures, even with the correct password.
 
-    A user has `EACH` attempts. Once the address has `ALL` failures, each user has one, so that programs with old
-    passwords lock out no other on their machine. Once `ALL` users have failed, which is password spraying, nobody has
-    any. The retries of a user who is locked out test no password, so they do not count.
+    A user has `MAX_USER_FAILURES` attempts. Once the address has `MAX_ADDRESS_FAILURES` failures, each user has one, so
+    that programs with old passwords lock out no other on their machine. Once that many users have failed, which is
+    password spraying, nobody has any. The retries of a user who is locked out test no password, so they do not count.
 
     Each password has its own count. During a password change, a program with the new password fails on nodes that still
     have the old one, and must not be locked out once they catch up.
@@ -382,41 +388,41 @@ class Failures:
         self._counts: Counter[tuple[str, object]] = Counter()
         """Failure counts by address and the hash of the attempt, since clients choose the name's length.
         "failures" and "users" are the address's totals."""
-        self._until = 0.0
+        self._period_end = 0.0
 
-    def count(self, address: str, tried: Hashable) -> None:
-        """Count a failed authentication. `tried` identifies the user and the current password."""
-        if self.too_many(address, tried):
+    def count(self, address: str, attempt: Hashable) -> None:
+        """Count a failed authentication. `attempt` identifies the user and the current password."""
+        if self.too_many(address, attempt):
             return
-        own = address, hash(tried)
+        own = address, hash(attempt)
         totals = [(address, "failures")] if own in self._counts else [(address, "users"), (address, "failures")]
         for key in (*totals, own):
             if key in self._counts or len(self._counts) < MAX_COUNTED_NAMES:
                 self._counts[key] += 1
 
-    def too_many(self, address: str, tried: Hashable) -> bool:
+    def too_many(self, address: str, attempt: Hashable) -> bool:
         """Whether this user is locked out at this address after too many failures."""
-        self._renew()
-        allowed = EACH if self._counts[address, "failures"] < ALL else 1
-        return self._counts[address, hash(tried)] >= allowed or self._counts[address, "users"] >= ALL
+        self._start_period_if_due()
+        allowed = MAX_USER_FAILURES if self._counts[address, "failures"] < MAX_ADDRESS_FAILURES else 1
+        return self._counts[address, hash(attempt)] >= allowed or self._counts[address, "users"] >= MAX_ADDRESS_FAILURES
 
-    def _renew(self) -> None:
-        if self._seconds() >= self._until:
+    def _start_period_if_due(self) -> None:
+        if self._seconds() >= self._period_end:
             self._counts.clear()
-            self._until = self._seconds() + PERIOD_S
+            self._period_end = self._seconds() + PERIOD_S
 
 
 AUTHENTICATION_TIMEOUT_S = 30.0
 """Seconds from connecting to the end of authentication. A client on a busy machine may be slow at TLS and SCRAM, and
 would start over after each timeout. A client that sends nothing is closed earlier (see `connection_limits.py`).
 """
-FAILED_S = 0.1
+DISCONNECT_DELAY_S = 0.1
 """Seconds between a failure response and the disconnect, so that the client reads it and does not retry immediately."""
 MAX_FRAME = 64 << 10
 """The maximum frame size before authentication."""
 SESSION_S = 3600.0
 """The session lifetime, unless the credential expires sooner."""
-WRONG = (
+FAILURE_MESSAGE = (
     "Invalid user name or password, or too many failed attempts. "
     "After repeated failures, wait a minute before retrying."
 )
@@ -426,7 +432,7 @@ MAX_SESSION_S = 30 * 86_400.0
 CERTIFICATE = "certificate"
 """The mechanism name of certificate authentication in the audit log."""
 API_VERSIONS, HANDSHAKE, AUTHENTICATE = 18, 17, 36
-HEAD = struct.Struct(">h")
+API_KEY = struct.Struct(">h")
 
 
 class AuthenticationStage(Enum):
@@ -435,10 +441,15 @@ class AuthenticationStage(Enum):
     NEW = frozenset({API_VERSIONS, HANDSHAKE})
     CHOSEN = frozenset({API_VERSIONS, AUTHENTICATE})
     """The APIs that are allowed once a SASL mechanism is chosen."""
-    BARE = frozenset[int]()
+    RAW_TOKENS = frozenset[int]()
     """The exchange after SaslHandshake version 0, whose frames are tokens without a header."""
     SERVED = frozenset({HANDSHAKE})
     FAILED = frozenset({-1})
+
+
+class _SessionIdentity(NamedTuple):
+    user: str
+    mechanism: str
 
 
 class AuthenticationSession:
@@ -464,21 +475,21 @@ class AuthenticationSession:
         self._reply: Deferred[Reply] | None = None
         """The latest reply that had to wait for a password check."""
         self._mechanism = ""
-        self._first: tuple[str, str] | None = None
+        self._identity: _SessionIdentity | None = None
         """The user and mechanism of the first authentication."""
         self._timer: Timer | None = (
-            authenticator.clock.callLater(AUTHENTICATION_TIMEOUT_S, self._late) if needed else None
+            authenticator.clock.callLater(AUTHENTICATION_TIMEOUT_S, self._on_timeout) if needed else None
         )
-        self._proved: AuthenticatedUser | None = None
-        """The latest proof."""
+        self._user: AuthenticatedUser | None = None
+        """The user of the latest successful authentication."""
         self._key: object = None
-        """The key that verified the latest proof (`Authenticator.key_of`)."""
+        """The key that verified that authentication (`Authenticator.key_of`)."""
         self._client_ca_version = authenticator.client_ca_version
         """The version of `client_ca` that the TLS handshake uses."""
         self._session_lifetime_ms = 0
         """The lifetime of the current session."""
         self._ended = False
-        self._unseen = True
+        self._must_check_certificate = True
         """Whether the client certificate has not been checked yet."""
         if needed:
             connection.gate = self
@@ -488,38 +499,38 @@ class AuthenticationSession:
 
     def admits(self, frame: memoryview) -> bool:
         """Return whether this frame may be processed normally. If not, it has been handled here."""
-        if self._stage is AuthenticationStage.BARE:
+        if self._stage is AuthenticationStage.RAW_TOKENS:
             self._answer(bytes(frame)).addCallbacks(self._send_token, self._ignore_rejection)
             return False
         if self._stage is AuthenticationStage.FAILED or not self._try_certificate():
             return False
         if self._connection.gate is None:
             return True
-        api = HEAD.unpack_from(frame)[0] if len(frame) >= HEAD.size else -1
+        api = API_KEY.unpack_from(frame)[0] if len(frame) >= API_KEY.size else -1
         if api in self._stage.value:
             return True
         schema = wire.SCHEMAS.get(("request", api))
-        asked = schema.name if schema is not None else f"API {api}"
+        api_name = schema.name if schema is not None else f"API {api}"
         state = (
             "its session has expired"
-            if self._first and self._stage is AuthenticationStage.NEW
+            if self._identity and self._stage is AuthenticationStage.NEW
             else "it has not authenticated"
         )
-        self._refuse(f"requested {asked}, but {state}")
+        self._refuse(f"requested {api_name}, but {state}")
         return False
 
     def _try_certificate(self) -> bool:
         """On the first frame, when the TLS handshake is complete, authenticate by client certificate if there is one.
         False if it is rejected.
         """
-        if not self._unseen:
+        if not self._must_check_certificate:
             return True
-        self._unseen = False
+        self._must_check_certificate = False
         try:
             proved = self._authenticator.by_certificate(self._connection)
-        except CredentialsRejected as nobody:
-            self._authenticator.failed(self._connection.address, CERTIFICATE, nobody)
-            self._refuse(f"cannot authenticate: {nobody}")
+        except CredentialsRejected as error:
+            self._authenticator.failed(self._connection.address, CERTIFICATE, error)
+            self._refuse(f"cannot authenticate: {error}")
             return False
         if proved is not None:
             if self._authenticator.lacks_acls:
@@ -537,17 +548,17 @@ class AuthenticationSession:
     async def handshake(self, mechanism: str, version: int) -> bodies.SaslHandshakeResponse:
         """Handle SaslHandshake, in which the client selects a mechanism.
         After an unsupported one, it may try another."""
-        known = self._authenticator.mechanisms(self._connection)
-        names = sorted(known, reverse=True)
-        if mechanism not in known:
+        factories = self._authenticator.mechanisms(self._connection)
+        names = sorted(factories, reverse=True)
+        if mechanism not in factories:
             self._connection.log_warning(
                 f"requested the SASL mechanism {mechanism[:40]!r}, but the enabled mechanisms are {', '.join(names)}"
             )
             return {"error_code": errors.UNSUPPORTED_SASL_MECHANISM, "mechanisms": names}
-        self._exchange, self._mechanism = known[mechanism](), mechanism
-        self._stage = AuthenticationStage.BARE if version == 0 else AuthenticationStage.CHOSEN
+        self._exchange, self._mechanism = factories[mechanism](), mechanism
+        self._stage = AuthenticationStage.RAW_TOKENS if version == 0 else AuthenticationStage.CHOSEN
         self._connection.gate = self
-        if not await self._alone(Deferred.fromCoroutine(self._authenticator.informed())):
+        if not await self._pause_until(Deferred.fromCoroutine(self._authenticator.informed())):
             self._refuse("tried to authenticate, but this node has just started and has not loaded the users yet")
         return {"error_code": 0, "mechanisms": names}
 
@@ -558,7 +569,7 @@ class AuthenticationSession:
         try:
             reply = await self._answer(token)
         except (CredentialsRejected, CancelledError):  # a check is cancelled only when its connection has closed
-            return answer(errors.SASL_AUTHENTICATION_FAILED, WRONG)
+            return answer(errors.SASL_AUTHENTICATION_FAILED, FAILURE_MESSAGE)
         return answer(0, None, reply.token, self._session_lifetime_ms if reply.proved is not None else 0)
 
     def _send_token(self, reply: Reply) -> None:
@@ -575,56 +586,57 @@ class AuthenticationSession:
         assert self._exchange is not None
         reply: Deferred[Any] = maybeDeferred(self._exchange.answer, token)
         self._reply = None if reply.called else reply
-        return self._alone(reply).addCallbacks(self._complete, self._failed)
+        return self._pause_until(reply).addCallbacks(self._complete, self._failed)
 
-    def _alone(self, outcome: Deferred[Any]) -> Deferred[Any]:
+    def _pause_until(self, outcome: Deferred[Any]) -> Deferred[Any]:
         """Process no further frames until `outcome` fires."""
-        held, finished = False, False
+        is_paused, finished = False, False
 
         def resume_requests(result: Any) -> Any:
             nonlocal finished
             finished = True
-            if held:
+            if is_paused:
                 self._connection.resume_requests(_no_cleanup)
             return result
 
         outcome.addBoth(resume_requests)
         if not finished:
-            held = True
+            is_paused = True
             self._connection.pause_requests(_no_cleanup)
         return outcome
 
     def _complete(self, reply: Reply) -> Reply:
         if reply.proved is not None:
             identity = reply.proved.user, self._mechanism
-            if self._first is not None and self._first[1] != CERTIFICATE and identity != self._first:
-                other = CredentialsRejected(
-                    f"the connection is already authenticated as {' with '.join(self._first)}", reply.proved.user
+            if self._identity is not None and self._identity.mechanism != CERTIFICATE and identity != self._identity:
+                error = CredentialsRejected(
+                    f"the connection is already authenticated as {' with '.join(self._identity)}", reply.proved.user
                 )
-                return self._failed(Failure(other))
+                return self._failed(Failure(error))
             self._begin_session(reply.proved, self._mechanism, SESSION_S)
         return reply
 
     def _begin_session(self, proved: AuthenticatedUser, mechanism: str, longest_s: float) -> None:
         """Serve the client from now on."""
-        self._first, self._exchange, self._stage = (proved.user, mechanism), None, AuthenticationStage.SERVED
+        self._identity = _SessionIdentity(proved.user, mechanism)
+        self._exchange, self._stage = None, AuthenticationStage.SERVED
         left_ms = proved.until_ms - self._authenticator.wall_ms() if proved.until_ms is not None else math.inf
         self._session_lifetime_ms = int(max(0, min(longest_s * 1000, left_ms)))
         self._set_timer(self._session_lifetime_ms / 1000, self.end)
         self._connection.principal = f"User:{proved.user}"
         self._connection.gate = None
         self._connection.limit_frames()
-        self._proved, self._key = proved, self._authenticator.key_of(proved, mechanism)
+        self._user, self._key = proved, self._authenticator.key_of(proved, mechanism)
         self._authenticator.served.add(self)
         self._authenticator.succeeded(self._connection.address, mechanism, proved.user)
         if not self.is_valid:
             self.end()
 
     def _failed(self, failure: Failure) -> Any:
-        """Every cause ends alike."""
+        """Fail the authentication, and close the connection soon. The client sees no difference between the causes."""
         self._exchange, self._stage = None, AuthenticationStage.FAILED
         self._connection.gate = self
-        self._set_timer(FAILED_S, self._connection.end)
+        self._set_timer(DISCONNECT_DELAY_S, self._connection.end)
         failure.trap(CredentialsRejected)
         error = failure.value
         if isinstance(error, CredentialsRejected):
@@ -647,24 +659,24 @@ class AuthenticationSession:
         if self._reply is not None and not self._reply.called:
             self._reply.cancel()
 
-    def _late(self) -> None:
+    def _on_timeout(self) -> None:
         self._refuse(f"did not authenticate within {AUTHENTICATION_TIMEOUT_S:g} s")
 
     @property
     def is_valid(self) -> bool:
         """Whether the credential that the client authenticated with has not been revoked since."""
-        if self._first is None or self._proved is None:
+        if self._identity is None or self._user is None:
             return True
-        mechanism = self._first[1]
+        mechanism = self._identity.mechanism
         if mechanism == CERTIFICATE:
             return self._client_ca_version == self._authenticator.client_ca_version
-        return self._key == self._authenticator.key_of(self._proved, mechanism)
+        return self._key == self._authenticator.key_of(self._user, mechanism)
 
     @property
     def may_have_tokens(self) -> bool:
         """Whether the client may request delegation tokens.
         That requires TLS, and a session that is not itself based on a token."""
-        return self._connection.certificate is not None and not (self._proved and self._proved.token)
+        return self._connection.certificate is not None and not (self._user and self._user.token)
 
     def end(self) -> None:
         """Expire the session. The connection closes if the client's next request is anything but reauthentication."""

@@ -37,7 +37,7 @@ CODES = {
 NOT_ASKED = -(2**31)
 """The value of an authorized-operations field that was not requested or is unknown (gotcha 33)."""
 _CONFIGS = (Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS)
-EXISTING = {
+OPERATIONS = {
     Resource.TOPIC: (
         Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE, Operation.ALTER, Operation.DESCRIBE,
         *_CONFIGS,
@@ -49,7 +49,9 @@ EXISTING = {
     ),
 }  # fmt: skip
 """The operations that exist for a kind of resource."""
-ALL = {kind: sum(1 << operation for operation in existing) for kind, existing in EXISTING.items()}
+ALL_OPERATIONS_MASKS = {
+    kind: sum(1 << operation for operation in operations) for kind, operations in OPERATIONS.items()
+}
 MAX_CACHED_DECISIONS = 20_000
 """The size of the decision cache.
 When it is exceeded, the cache is cleared; each decision takes microseconds to recompute."""
@@ -74,7 +76,7 @@ class Authorizer:
         self.needed: set[Rule] = set()
         """The ACLs that have decided a request since this node started."""
         self._version = self._topics_version = -1
-        self._known: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
+        self._decisions: dict[tuple[str, str, Operation, Resource, str | None], bool] = {}
 
     @property
     def enabled(self) -> bool:
@@ -90,9 +92,13 @@ class Authorizer:
         """Return the current ACLs, clearing the cache if they, or the owner of a retry topic, may have changed."""
         state = self.cluster.state
         acls, topics = state.access.acls, state.topics.version
-        if acls.version != self._version or topics != self._topics_version or len(self._known) > MAX_CACHED_DECISIONS:
+        if (
+            acls.version != self._version
+            or topics != self._topics_version
+            or len(self._decisions) > MAX_CACHED_DECISIONS
+        ):
             self._version, self._topics_version = acls.version, topics
-            self._known.clear()
+            self._decisions.clear()
             if len(self.needed) > MAX_RULES:
                 self.needed &= acls.rules
         return acls
@@ -106,14 +112,14 @@ class Authorizer:
         self.fresh()
         name = self._acl_name(resource, name)
         key = caller.principal, caller.host, operation, resource, name
-        known = self._known.get(key)
-        if known is None:
-            known, rule = self._decide(requester(caller), operation, resource, name)
+        is_allowed = self._decisions.get(key)
+        if is_allowed is None:
+            is_allowed, rule = self._decide(requester(caller), operation, resource, name)
             if rule is not None:
                 self.needed.add(rule)
             if len(name) <= MAX_CACHED_NAME_LENGTH:
-                self._known[key] = known
-        return known
+                self._decisions[key] = is_allowed
+        return is_allowed
 
     def _acl_name(self, resource: Resource, name: str) -> str:
         return self.cluster.state.topics.acl_name(name) if resource is Resource.TOPIC else name
@@ -124,14 +130,14 @@ class Authorizer:
             return True
         acls = self.fresh()
         key = caller.principal, caller.host, operation, resource, None
-        known = self._known.get(key)
-        if known is None:
-            known = caller.principal in self.super_users or acls.somewhere(requester(caller), operation, resource)
-            if not known and resource is Resource.TOPIC:  # a worker may write nothing but its retries
+        is_allowed = self._decisions.get(key)
+        if is_allowed is None:
+            is_allowed = caller.principal in self.super_users or acls.somewhere(requester(caller), operation, resource)
+            if not is_allowed and resource is Resource.TOPIC:  # a worker may write nothing but its retries
                 topics = self.cluster.state.topics.topics.values()
-                known = any(self.may(caller, operation, resource, each.name) for each in topics if each.retries)
-            self._known[key] = known
-        return known
+                is_allowed = any(self.may(caller, operation, resource, each.name) for each in topics if each.retries)
+            self._decisions[key] = is_allowed
+        return is_allowed
 
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
@@ -152,15 +158,15 @@ class Authorizer:
         apply to the resource.
         """
         if not self.enabled:
-            return ALL[resource]
-        return sum(1 << each for each in EXISTING[resource] if self.may(caller, each, resource, name))
+            return ALL_OPERATIONS_MASKS[resource]
+        return sum(1 << each for each in OPERATIONS[resource] if self.may(caller, each, resource, name))
 
-    def verdict(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+    def verdict(self, client: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
         """The access decision with its reason, for display."""
-        return self._decide(asked, operation, resource, self._acl_name(resource, name))
+        return self._decide(client, operation, resource, self._acl_name(resource, name))
 
-    def _decide(self, asked: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
+    def _decide(self, client: Requester, operation: Operation, resource: Resource, name: str) -> AccessDecision:
         state = self.cluster.state
-        decide = partial(decide_access, state.access.acls, self.super_users, asked)
+        decide = partial(decide_access, state.access.acls, self.super_users, client)
         owner = state.topics.retry_owner(name) if resource is Resource.TOPIC else None
         return decide(operation, resource, name) if owner is None else decide_by_owner(owner, operation, decide)

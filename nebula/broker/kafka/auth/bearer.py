@@ -27,12 +27,12 @@ ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES
 `none` and HMAC are excluded: a public key could be misused as the HMAC secret."""
 SKEW_S = 30
 """How far the provider's clock may be from ours."""
-REFUSED = json.dumps({"status": "invalid_token"}).encode()
+INVALID_TOKEN_REPLY = json.dumps({"status": "invalid_token"}).encode()
 
 
 class ProviderKeys(Protocol):
     def get(self, key_id: str) -> Any:
-        """The key of this id, as PyJWT takes it; None if there is none, or not yet."""
+        """The key with this ID, in a form that PyJWT accepts; None if it is unknown or not fetched yet."""
 
 
 class Verifier:
@@ -46,11 +46,11 @@ class Verifier:
     def verify(self, token: str) -> AuthenticatedUser:
         """Return the token's user and expiry. :raises CredentialsRejected: the token is invalid."""
         try:
-            head = jwt.get_unverified_header(token)
-            key_id = str(head.get("kid", ""))
+            header = jwt.get_unverified_header(token)
+            key_id = str(header.get("kid", ""))
             key = self._keys.get(key_id)
             if key is None:
-                raise CredentialsRejected(f"the token refers to an unknown key: {str(head.get('kid'))[:80]!r}")
+                raise CredentialsRejected(f"the token refers to an unknown key: {str(header.get('kid'))[:80]!r}")
             claims: dict[str, Any] = jwt.decode(
                 token,
                 key,
@@ -60,8 +60,8 @@ class Verifier:
                 audience=self._audience,
                 leeway=SKEW_S,
             )
-        except (jwt.PyJWTError, ValueError, TypeError) as wrong:
-            raise CredentialsRejected(f"the token was rejected: {wrong}") from None
+        except (jwt.PyJWTError, ValueError, TypeError) as error:
+            raise CredentialsRejected(f"the token was rejected: {error}") from None
         user = claims["sub"]
         if not isinstance(user, str) or not user or not user.isprintable():
             raise CredentialsRejected("the token has no user name")
@@ -89,17 +89,17 @@ class BearerExchange:
         if self._refused is not None:
             raise self._refused
         try:
-            proved = self._verifier.verify(_bearer(token))
+            proved = self._verifier.verify(_extract_token(token))
         except CredentialsRejected as refused:
             self._refused = refused
-            return Reply(REFUSED)
+            return Reply(INVALID_TOKEN_REPLY)
         return Reply(b"", proved)
 
 
-def _bearer(message: bytes) -> str:
+def _extract_token(message: bytes) -> str:
     """The token in ``n,[a=USER],^Aauth=Bearer TOKEN^A...^A``."""
-    head, *pairs = message.split(b"\1")
-    if not head.startswith(b"n,") or head != b"n,,":
+    header, *pairs = message.split(b"\1")
+    if not header.startswith(b"n,") or header != b"n,,":
         raise CredentialsRejected("the client requested to act as another user, or sent no bearer token")
     for pair in pairs:
         name, _, value = pair.partition(b"=")
@@ -114,31 +114,31 @@ AGAIN_S = 60.0
 can send such tokens.
 """
 RENEWED_S = 3600.0
-LATE_S = 10.0
+REQUEST_TIMEOUT_S = 10.0
 """The timeout of requests to the provider."""
 MAX_RESPONSE_BYTES = 1 << 20
 """The maximum size of the identity provider's response."""
 
 
-NAME = f"nebula/{__version__}"
+USER_AGENT = f"nebula/{__version__}"
 """The User-Agent header. Web application firewalls block that of Python's own library."""
 Key = jwt.PyJWK | RSAPublicKey
-"""A key for one algorithm; or one for all of RSA, if the provider has not said for which it is (RFC 7517, 4.4)."""
+"""A key for one algorithm, or a plain RSA key if the provider has named no algorithm (RFC 7517, 4.4)."""
 
 
 def parse(text: str | bytes) -> dict[str, Key]:
-    """Keys by id. :raises ValueError: it is no key set, or none of its keys can be used."""
-    table = json.loads(text if isinstance(text, str) else decode_text(text))
-    if not isinstance(table, dict):
+    """Parse a JSON Web Key Set into keys by ID. :raises ValueError: it is invalid, or has no usable key."""
+    document = json.loads(text if isinstance(text, str) else decode_text(text))
+    if not isinstance(document, dict):
         raise ValueError('it is not a JSON Web Key Set, which is an object with the member "keys"')
     try:
-        found = jwt.PyJWKSet.from_dict(table)
-    except jwt.PyJWTError as wrong:
-        raise ValueError(str(wrong)) from wrong
-    for_one = {row.get("kid") for row in table["keys"] if row.get("alg")}
+        key_set = jwt.PyJWKSet.from_dict(document)
+    except jwt.PyJWTError as error:
+        raise ValueError(str(error)) from error
+    ids_with_algorithm = {row.get("kid") for row in document["keys"] if row.get("alg")}
     return {
-        str(key.key_id): key if key.key_id in for_one or key.key_type != "RSA" else key.key
-        for key in found.keys
+        str(key.key_id): key if key.key_id in ids_with_algorithm or key.key_type != "RSA" else key.key
+        for key in key_set.keys
         if key.key_id and key.key_type != "oct"
     }
 
@@ -152,34 +152,34 @@ class Provider:
         self, location: str, jobs: JobRunner, seconds: Callable[[], float], refreshed: Callable[[], None] = lambda: None
     ) -> None:
         """:param refreshed: called after the keys were read again.
-        :raises StartRefused: the place is neither a readable file with keys nor an https address."""
+        :raises StartRefused: the location is neither a readable file with keys nor an https address."""
         self._refreshed = refreshed
         self._location = location
         self._jobs = jobs
         self._seconds = seconds
         self._keys = first_keys(location)
-        self._asked = float("-inf")
+        self._fetched_at = float("-inf")
         self._reload_keys()
 
     def get(self, key_id: str) -> Key | None:
         """Return the key with this ID.
         If it is unknown or the keys are stale, refresh them for later authentications."""
         found = self._keys.get(key_id)
-        age = self._seconds() - self._asked
+        age = self._seconds() - self._fetched_at
         if age >= (AGAIN_S if found is None else RENEWED_S):
             self._reload_keys()
         return found
 
     def _reload_keys(self) -> None:
-        self._asked = self._seconds()
+        self._fetched_at = self._seconds()
 
         def read() -> Job[dict[str, Key]]:
             yield
             return parse(_read(self._location))
 
-        self._jobs.run(read(), self._found)
+        self._jobs.run(read(), self._on_fetched)
 
-    def _found(self, keys: dict[str, Key] | None, error: BaseException | None) -> None:
+    def _on_fetched(self, keys: dict[str, Key] | None, error: BaseException | None) -> None:
         if keys:
             self._keys = keys
             self._refreshed()
@@ -212,8 +212,8 @@ def _read(location: str) -> bytes:
     if "://" not in location:
         with open(os.path.expanduser(location), "rb") as file:
             return file.read(MAX_RESPONSE_BYTES)
-    asked = urllib.request.Request(location, headers={"user-agent": NAME, "accept": "application/json"})
-    with urllib.request.urlopen(asked, timeout=LATE_S) as response:
+    request = urllib.request.Request(location, headers={"user-agent": USER_AGENT, "accept": "application/json"})
+    with urllib.request.urlopen(request, timeout=REQUEST_TIMEOUT_S) as response:
         if not str(response.url).startswith("https://"):
             raise ValueError("the request was redirected to a URL without HTTPS")
         return response.read(MAX_RESPONSE_BYTES)

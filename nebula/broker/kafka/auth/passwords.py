@@ -14,8 +14,8 @@ from nebula.text_files import UnclearText, first_line, is_public
 from nebula.wire.scram import ITERATIONS, derive_keys, salt_password
 
 log = Logger()
-SALT = 32
-"""Bytes."""
+SALT_BYTES = 32
+"""The length of a credential's random salt."""
 
 
 def credential(user: str, password: str, mechanism: str = "SCRAM-SHA-256", first: bool = False) -> SetCredential:
@@ -23,20 +23,20 @@ def credential(user: str, password: str, mechanism: str = "SCRAM-SHA-256", first
 
     :param first: the command is refused if the cluster has users already.
     """
-    salt = secrets.token_bytes(SALT)
-    made = derive_keys(mechanism, salt_password(mechanism, password, salt, ITERATIONS))
-    return SetCredential(user, mechanism, ITERATIONS, salt.hex(), made.stored.hex(), made.server.hex(), first)
+    salt = secrets.token_bytes(SALT_BYTES)
+    keys = derive_keys(mechanism, salt_password(mechanism, password, salt, ITERATIONS))
+    return SetCredential(user, mechanism, ITERATIONS, salt.hex(), keys.stored.hex(), keys.server.hex(), first)
 
 
-def fits(password: str, made: SetCredential) -> bool:
+def fits(password: str, stored: SetCredential) -> bool:
     """Whether the password matches the credential. This takes a few milliseconds, whether it matches or not."""
-    return hmac.compare_digest(stored_key(password, made), bytes.fromhex(made.stored_key))
+    return hmac.compare_digest(stored_key(password, stored), bytes.fromhex(stored.stored_key))
 
 
-def stored_key(password: str, made: SetCredential) -> bytes:
+def stored_key(password: str, stored: SetCredential) -> bytes:
     """Derive a password's stored key with the mechanism, salt and iterations of a credential."""
-    salted = salt_password(made.mechanism, password, bytes.fromhex(made.salt), made.iterations)
-    return derive_keys(made.mechanism, salted).stored
+    salted = salt_password(stored.mechanism, password, bytes.fromhex(stored.salt), stored.iterations)
+    return derive_keys(stored.mechanism, salted).stored
 
 
 def read_password(path: str) -> str:

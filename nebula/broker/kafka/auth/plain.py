@@ -35,7 +35,7 @@ class Checks:
 
     def __init__(self, jobs: JobRunner, clock: Clock) -> None:
         self._jobs = jobs
-        self._later = SlicedQueue(clock)
+        self._time_slices = SlicedQueue(clock)
         self._waiting: dict[str, dict[Deferred[Any], Callable[[], object]]] = {}
         """The checks of each address, oldest first. The first address is next."""
         self._is_busy = False
@@ -68,11 +68,11 @@ class Checks:
             yield
             return function()
 
-        def done(found: T | None, error: BaseException | None) -> None:
+        def done(result: T | None, error: BaseException | None) -> None:
             if error is not None:
                 outcome.errback(error)
             else:
-                outcome.callback(cast(T, found))
+                outcome.callback(cast(T, result))
 
         self._jobs.run(job(), done)
         return outcome
@@ -86,7 +86,7 @@ class Checks:
         return outcome
 
     def enqueue_computation(self, function: Callable[[], T]) -> Deferred[T]:
-        """Run `function` on the thread. All such functions take turns with the addresses as one of them."""
+        """Run `function` on the thread. All such functions share one queue, which takes turns with the addresses."""
         return self.enqueue("", partial(self.compute, function))
 
     def _withdraw(self, address: str, outcome: Deferred[Any]) -> None:
@@ -109,7 +109,7 @@ class Checks:
     def _finished(self, result: object, outcome: Deferred[Any]) -> None:
         self._is_busy = bool(self._waiting)
         if self._is_busy:
-            self._later.add(self._run_next)
+            self._time_slices.add(self._run_next)
         if outcome.called:  # cancelled
             return
         if isinstance(result, Failure):
@@ -130,26 +130,26 @@ class PlainExchange:
     def answer(self, token: bytes) -> Deferred[Reply]:
         """Check the PLAIN message: an authorization ID (empty or the user), the user name and the password."""
         try:
-            acts_for, user, password = token.decode().split("\0")
+            authorization_id, user, password = token.decode().split("\0")
         except ValueError:
             raise CredentialsRejected("the message is not valid for the PLAIN mechanism") from None
         if not user or not password or len(token) > MAX_MESSAGE_BYTES:
             raise CredentialsRejected("the user name or password is missing or too long")
-        if acts_for not in ("", user):
-            raise CredentialsRejected(f"it requested to act as {acts_for}", user)
+        if authorization_id not in ("", user):
+            raise CredentialsRejected(f"it requested to act as {authorization_id}", user)
         return self._checks.enqueue(self._address, partial(self._check, user, password))
 
     def _check(self, user: str, password: str) -> Reply | Deferred[Reply]:
-        known, accepted = self._credential(user), Reply(b"", AuthenticatedUser(user))
-        if self._checks.is_verified(password, known):
+        credential, accepted = self._credential(user), Reply(b"", AuthenticatedUser(user))
+        if self._checks.is_verified(password, credential):
             return accepted
 
-        def judged(key: bytes) -> Reply:
+        def compare(key: bytes) -> Reply:
             matches = partial(hmac.compare_digest, key)
             # The password may have been changed meanwhile.
-            if not matches(bytes.fromhex(known.stored_key)) or self._credential(user) != known:
+            if not matches(bytes.fromhex(credential.stored_key)) or self._credential(user) != credential:
                 raise CredentialsRejected("invalid password or unknown user", user, matches)
-            self._checks.remember(password, known)
+            self._checks.remember(password, credential)
             return accepted
 
-        return self._checks.compute(partial(stored_key, password, known)).addCallback(judged)
+        return self._checks.compute(partial(stored_key, password, credential)).addCallback(compare)

@@ -46,7 +46,7 @@ class RequestRefused(Exception):
 
 @dataclass(slots=True)
 class CheckedRequest:
-    """One request at the gate."""
+    """A request that is being authorized, with its caller."""
 
     authorizer: Authorizer
     caller: Caller
@@ -68,7 +68,7 @@ class RequiredAcl:
     operation: Operation
     resource: Resource
 
-    def authorize(self, _asked: CheckedRequest) -> Finish | None:
+    def authorize(self, _request: CheckedRequest) -> Finish | None:
         """Remove the denied parts from the request, and return a function that adjusts the response.
 
         :raises RequestRefused: the whole request is denied.
@@ -80,7 +80,7 @@ class RequiredAcl:
 class CheckedByCall(RequiredAcl):
     """An ACL that the handler checks itself, with `Authorizer.may`."""
 
-    def authorize(self, _asked: CheckedRequest) -> Finish | None:
+    def authorize(self, _request: CheckedRequest) -> Finish | None:
         return None
 
 
@@ -90,13 +90,13 @@ class WholeRequest(RequiredAcl):
 
     field: str = ""
     refuse: Refuse | None = error_only_row
-    """IN_ROWS: each row has the error."""
+    """Builds the error response. With `IN_ROWS`, each row of the response has the error."""
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        name = asked.body.get(self.field) if self.field else CLUSTER_NAME
-        if name is not None and not asked.may(self.operation, self.resource, name):
-            text = asked.denied(self.operation, self.resource, name)
-            raise RequestRefused((self.refuse or asked.rows.refuse_all)(asked.body, CODES[self.resource], text))
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        name = request.body.get(self.field) if self.field else CLUSTER_NAME
+        if name is not None and not request.may(self.operation, self.resource, name):
+            text = request.denied(self.operation, self.resource, name)
+            raise RequestRefused((self.refuse or request.rows.refuse_all)(request.body, CODES[self.resource], text))
         return None
 
 
@@ -109,31 +109,31 @@ class EachRow(RequiredAcl):
     or_cluster: bool = False
     """Whether the same permission on the cluster also suffices."""
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        rows = asked.rows
-        field, listed = rows.listed(asked.body)
-        if not listed or (self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME)):
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        rows = request.rows
+        field, listed = rows.listed(request.body)
+        if not listed or (self.or_cluster and request.may(self.operation, Resource.CLUSTER, CLUSTER_NAME)):
             return None
-        left, refused = [], []
+        allowed, refused = [], []
         for row in listed:
-            target = (self.about or self._named_resource)(asked, row)
-            if target is None or asked.may(self.operation, *target):
-                left.append(row)
+            target = (self.about or self._named_resource)(request, row)
+            if target is None or request.may(self.operation, *target):
+                allowed.append(row)
             else:
-                refused.append(rows.refuse(row, CODES[target[0]], asked.denied(self.operation, *target)))
+                refused.append(rows.refuse(row, CODES[target[0]], request.denied(self.operation, *target)))
         if not refused:
             return None
-        asked.body = {**asked.body, field: left}
+        request.body = {**request.body, field: allowed}
         return lambda response: {**response, rows.answered: [*response[rows.answered], *refused]}
 
-    def _named_resource(self, asked: CheckedRequest, row: Any) -> AclTarget | None:
+    def _named_resource(self, request: CheckedRequest, row: Any) -> AclTarget | None:
         """The resource that a row names. None for an unknown topic ID, which the handler rejects."""
         if isinstance(row, str):
             return self.resource, row
-        name = row.get(asked.rows.named[0])
+        name = row.get(request.rows.named[0])
         if name or self.resource is not Resource.TOPIC:
             return self.resource, name
-        topic = asked.authorizer.cluster.topic(None, row.get("topic_id"))
+        topic = request.authorizer.cluster.topic(None, row.get("topic_id"))
         return (Resource.TOPIC, topic.name) if topic is not None else None
 
 
@@ -143,32 +143,32 @@ class ShownRows(RequiredAcl):
 
     or_cluster: bool = False
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        if self.or_cluster and asked.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        if self.or_cluster and request.may(self.operation, Resource.CLUSTER, CLUSTER_NAME):
             return None
 
-        def seen(response: Any) -> Any:
-            field, (name,) = asked.rows.answered, asked.rows.named
+        def filter_rows(response: Any) -> Any:
+            field, (name,) = request.rows.answered, request.rows.named
             return {
                 **response,
-                field: [row for row in response[field] if asked.may(self.operation, self.resource, row[name])],
+                field: [row for row in response[field] if request.may(self.operation, self.resource, row[name])],
             }
 
-        return seen
+        return filter_rows
 
 
-def call_authorized(required: tuple[RequiredAcl, ...], call: Callable[[Any], Any], asked: CheckedRequest) -> Any:
+def call_authorized(required: tuple[RequiredAcl, ...], call: Callable[[Any], Any], request: CheckedRequest) -> Any:
     """Pass the authorized part of a request to `call`, and add errors for the rest to its response."""
     try:
-        finishes = [finish for acl in required if (finish := acl.authorize(asked)) is not None]
+        finishes = [finish for acl in required if (finish := acl.authorize(request)) is not None]
     except RequestRefused as refused:
-        return _unless_silent(asked.body, refused.response)
-    outcome = call(asked.body)
+        return _unless_silent(request.body, refused.response)
+    outcome = call(request.body)
     if not finishes:
         return outcome
 
     def finished(response: Any) -> Any:
-        _unless_silent(asked.body, response)
+        _unless_silent(request.body, response)
         for finish in finishes:
             response = finish(response)
         return response
@@ -192,21 +192,21 @@ ALTER, DESCRIBE = Operation.ALTER, Operation.DESCRIBE
 DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
 TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID = Resource.TOPIC, Resource.GROUP, Resource.CLUSTER, Resource.TRANSACTIONAL_ID
 
-CONFIGURED = {2: TOPIC, 32: GROUP}
+CONFIG_RESOURCES = {2: TOPIC, 32: GROUP}
 """The ACL resource types by config resource type, for configs that do not belong to the cluster resource."""
 TRANSACTIONS = 1
 """The FindCoordinator key type of transactional IDs."""
 
 
-def config_resource(_asked: CheckedRequest, row: Any) -> AclTarget:
+def config_resource(_request: CheckedRequest, row: Any) -> AclTarget:
     """The resource whose configs a row refers to. Broker configs belong to the cluster resource."""
-    kind = CONFIGURED.get(row["resource_type"])
+    kind = CONFIG_RESOURCES.get(row["resource_type"])
     return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
 
 
-def coordinator_resource(asked: CheckedRequest, key: Any) -> AclTarget:
+def coordinator_resource(request: CheckedRequest, key: Any) -> AclTarget:
     """The group or transactional ID whose coordinator is requested."""
-    return (TRANSACTIONAL_ID if asked.body.get("key_type") == TRANSACTIONS else GROUP), key
+    return (TRANSACTIONAL_ID if request.body.get("key_type") == TRANSACTIONS else GROUP), key
 
 
 class TransactionTopics(RequiredAcl):
@@ -214,11 +214,11 @@ class TransactionTopics(RequiredAcl):
 
     __slots__ = ()
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        if asked.version >= 4:
-            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).authorize(asked)
-        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).authorize(asked)
-        return EachRow(self.operation, self.resource).authorize(asked)
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        if request.version >= 4:
+            return WholeRequest(Operation.CLUSTER_ACTION, CLUSTER).authorize(request)
+        WholeRequest(WRITE, TRANSACTIONAL_ID, "v3_and_below_transactional_id", IN_ROWS).authorize(request)
+        return EachRow(self.operation, self.resource).authorize(request)
 
 
 def refused_transaction_topic(topic: Any, code: int, _text: str | None) -> Any:
@@ -243,12 +243,12 @@ class CoordinatorLookup(EachRow):
 
     __slots__ = ()
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        if asked.version >= 4:
-            return EachRow.authorize(self, asked)
-        target = coordinator_resource(asked, asked.body["key"])
-        if not asked.may(self.operation, *target):
-            text = asked.denied(self.operation, *target)
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        if request.version >= 4:
+            return EachRow.authorize(self, request)
+        target = coordinator_resource(request, request.body["key"])
+        if not request.may(self.operation, *target):
+            text = request.denied(self.operation, *target)
             raise RequestRefused({"error_code": CODES[target[0]], "error_message": text, "node_id": -1, "port": -1})
         return None
 
@@ -258,12 +258,12 @@ class Idempotence(RequiredAcl):
 
     __slots__ = ()
 
-    def authorize(self, asked: CheckedRequest) -> Finish | None:
-        name = asked.body["transactional_id"]
+    def authorize(self, request: CheckedRequest) -> Finish | None:
+        name = request.body["transactional_id"]
         if name is not None:
-            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).authorize(asked)
-        if not asked.authorizer.somewhere(asked.caller, WRITE, TOPIC):
-            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).authorize(asked)
+            return WholeRequest(WRITE, TRANSACTIONAL_ID, "transactional_id", _no_producer).authorize(request)
+        if not request.authorizer.somewhere(request.caller, WRITE, TOPIC):
+            WholeRequest(Operation.IDEMPOTENT_WRITE, CLUSTER, refuse=_no_producer).authorize(request)
         return None
 
 
@@ -281,7 +281,7 @@ def no_moves(body: Any, code: int, text: str | None) -> Any:
     """The error response for AlterReplicaLogDirs, whose request nests topics under directories but whose
     response lists topics."""
     refuse = partition_errors(name="topic_name")
-    topics = [{**topic, "topic_name": topic["name"]} for where in body["dirs"] for topic in where["topics"]]
+    topics = [{**topic, "topic_name": topic["name"]} for directory in body["dirs"] for topic in directory["topics"]]
     return {"results": [refuse(topic, code, text) for topic in topics]}
 
 

@@ -1,7 +1,6 @@
 """SCRAM (RFC 5802): the password itself is never sent, and the client learns that the broker knows it too.
 
-A client with a delegation token says ``tokenauth=true`` at the end of its first message.
-Its name is the token's id then.
+A client with a delegation token appends ``tokenauth=true`` to its first message, and sends the token's ID as its name.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from nebula.broker.kafka.auth.exchange import MAX_MESSAGE_BYTES, AuthenticatedUs
 from nebula.cluster.access.users import SetCredential
 from nebula.wire.scram import HASHES, USUAL_SALT, is_refused
 
-BY_TOKEN = ",tokenauth=true"
+TOKEN_EXTENSION = ",tokenauth=true"
 
 
 class TokenCredentials(Protocol):
@@ -48,9 +47,9 @@ class ScramExchange:
         self._user = ""
         self._server = ScramMechanism(mechanism).make_server(self._look_up)
         self._begun = False
-        self._known: SetCredential | None = None
+        self._expected: SetCredential | None = None
         """The credential against which the client's proof is verified."""
-        self._of_token: SetCredential | None = None
+        self._token_credential: SetCredential | None = None
         self._by_token = False
         self._refused_name = ""
         """The user's name, if `scramp` refuses it."""
@@ -59,9 +58,11 @@ class ScramExchange:
 
     def _look_up(self, user: str) -> tuple[bytes, bytes, bytes, int]:
         self._user = user = self._refused_name or user
-        found = self._known = self._of_token or self._credential(user, self._mechanism)
-        salt, stored, server = (bytes.fromhex(key) for key in (found.salt, found.stored_key, found.server_key))
-        return salt.ljust(USUAL_SALT), stored, server, found.iterations  # `_begin` sends the real salt
+        credential = self._expected = self._token_credential or self._credential(user, self._mechanism)
+        salt, stored, server = (
+            bytes.fromhex(key) for key in (credential.salt, credential.stored_key, credential.server_key)
+        )
+        return salt.ljust(USUAL_SALT), stored, server, credential.iterations  # `_begin` sends the real salt
 
     def answer(self, token: bytes) -> Reply | Deferred[Reply]:
         """Handle either of the client's two messages. :raises CredentialsRejected: (possibly as failure) it is invalid,
@@ -72,17 +73,17 @@ class ScramExchange:
         step, self._begun = (self._finish if self._begun else self._begin), True
         with self._rejecting_errors():
             message = token.decode()
-            if step == self._begin and message.endswith(BY_TOKEN):
-                return self._begin_by_token(message.removesuffix(BY_TOKEN))
+            if step == self._begin and message.endswith(TOKEN_EXTENSION):
+                return self._begin_by_token(message.removesuffix(TOKEN_EXTENSION))
             return step(message)
 
     @contextmanager
     def _rejecting_errors(self) -> Iterator[None]:
         try:
             yield
-        except (ScramException, ValueError) as wrong:
+        except (ScramException, ValueError) as error:
             # `scramp` replaces the error of a lookup, such as a lockout, with one of its own.
-            reason = wrong.__cause__ if isinstance(wrong.__cause__, CredentialsRejected) else wrong
+            reason = error.__cause__ if isinstance(error.__cause__, CredentialsRejected) else error
             raise CredentialsRejected(str(reason), self._user, self._matches) from None
 
     def _begin(self, message: str) -> Reply:
@@ -95,8 +96,8 @@ class ScramExchange:
             self._server.client_first_bare = f"n={rest}"
         else:
             self._server.set_client_first(message)
-        assert self._known is not None
-        self._server.salt = b64encode(bytes.fromhex(self._known.salt)).decode()
+        assert self._expected is not None
+        self._server.salt = b64encode(bytes.fromhex(self._expected.salt)).decode()
         return Reply(self._server.get_server_first().encode())
 
     def _begin_by_token(self, message: str) -> Deferred[Reply]:
@@ -106,16 +107,16 @@ class ScramExchange:
         token_id = message.partition(",n=")[2].partition(",")[0]
         self._credential(token_id, self._mechanism)  # the lockout after repeated failures applies here too
 
-        def found(made: SetCredential | None) -> Reply:
-            self._of_token = made
+        def on_credential(credential: SetCredential | None) -> Reply:
+            self._token_credential = credential
             with self._rejecting_errors():
                 reply = self._begin(message)
             if self._user != token_id:
                 raise CredentialsRejected("it names two tokens", token_id)
-            self._server.client_first_bare += BY_TOKEN
+            self._server.client_first_bare += TOKEN_EXTENSION
             return reply
 
-        return self._tokens.credential(token_id, self._mechanism).addCallback(found)
+        return self._tokens.credential(token_id, self._mechanism).addCallback(on_credential)
 
     def _matches(self, stored_key: bytes) -> bool:
         """Whether the client's proof is valid for this stored key (RFC 5802, section 3). The result grants nothing."""
@@ -138,7 +139,9 @@ class ScramExchange:
         self._server.set_client_final(message)
         if self._by_token:
             proved = self._tokens.proved(self._user)
-        elif self._credential(self._user, self._mechanism) != self._known:  # a client may take its time for the proof
+        elif (
+            self._credential(self._user, self._mechanism) != self._expected
+        ):  # a client may take its time for the proof
             raise CredentialsRejected(
                 "the password was changed or removed during authentication", self._user, self._matches
             )

@@ -25,11 +25,13 @@ CredentialRow = tuple[str, str, int, str, str, str]
 
 
 def credential_operations(cluster: ClusterView) -> Iterator[AdminOperation]:
+    """Yield the reports that export credentials, and the order that restores one."""
+
     async def restore(command: SetCredential) -> None:
         result_or_raise(await cluster.submit(command))
 
     for name in ("credentials", "credentials/"):
-        yield AdminReport(name, ReportAcl.ALTER_CLUSTER, lambda request: _rows(cluster, request.argument))
+        yield AdminReport(name, ReportAcl.ALTER_CLUSTER, lambda request: _credential_rows(cluster, request.argument))
     yield AdminOrder(
         name="credentials",
         audit_name="Restore credential",
@@ -39,7 +41,7 @@ def credential_operations(cluster: ClusterView) -> Iterator[AdminOperation]:
     )
 
 
-def _rows(cluster: ClusterView, user: str) -> list[CredentialRow]:
+def _credential_rows(cluster: ClusterView, user: str) -> list[CredentialRow]:
     """The credentials of one user, or of all if the name is empty."""
     credentials = cluster.state.access.users.credentials
     return [
@@ -50,12 +52,12 @@ def _rows(cluster: ClusterView, user: str) -> list[CredentialRow]:
 
 
 def parse_credential(text: str) -> SetCredential:
-    """:raises ConfigRefused: the value is not a `CredentialRow` as JSON."""
+    """Parse a `CredentialRow` from JSON. :raises ConfigRefused: the text is not a valid row."""
     try:
         user, mechanism, iterations, *keys = json.loads(text)
         salt, stored, server = (bytes.fromhex(key).hex() for key in keys)
-    except (ValueError, TypeError) as wrong:
-        raise ConfigRefused("this is not a credential from a backup") from wrong
+    except (ValueError, TypeError) as error:
+        raise ConfigRefused("this is not a credential from a backup") from error
     is_named = isinstance(user, str) and user and isinstance(mechanism, str) and mechanism in HASHES
     if not is_named or iterations not in range(ITERATIONS, MAX_ITERATIONS + 1):
         raise ConfigRefused(f"the credential of {user!r} for {mechanism!r} is not valid")

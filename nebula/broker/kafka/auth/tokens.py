@@ -32,24 +32,24 @@ class TokenKeys:
     _cluster: ClusterView
     _wall_ms: Callable[[], int]
     secrets: Callable[[], Sequence[Secret]]
-    """The cluster's, the one to use first. Without one there are no tokens."""
+    """Returns the cluster's secrets, the current one first. A cluster without a secret has no tokens."""
     compute: Compute
-    """Calls a function that takes some milliseconds."""
+    """Runs a function that takes some milliseconds, off the reactor thread."""
 
     def __attrs_post_init__(self) -> None:
-        self._made_of: Sequence[Secret] = ()
+        self._key_secrets: Sequence[Secret] = ()
         self._keys: dict[str, bytes] = {}
         self._indexed_with: Mapping[str, bytes] = {}
-        self._ids: set[str] = set()
+        self._indexed_ids: set[str] = set()
         self._by_password: dict[bytes, str] = {}
-        """The IDs of those tokens, by password."""
+        """The IDs of the indexed tokens, by password."""
         self._credentials: dict[tuple[DelegationToken, str], SetCredential] = {}
 
     def keys(self) -> Mapping[str, bytes]:
         """The HMAC keys by the name of their cluster secret, the current one first."""
-        if self.secrets() != self._made_of:
-            self._made_of = self.secrets()
-            self._keys = {secret.name: secret.derive("delegation tokens", 64) for secret in self._made_of}
+        if self.secrets() != self._key_secrets:
+            self._key_secrets = self.secrets()
+            self._keys = {secret.name: secret.derive("delegation tokens", 64) for secret in self._key_secrets}
         return self._keys
 
     def password(self, token: DelegationToken) -> bytes | None:
@@ -61,12 +61,12 @@ class TokenKeys:
         """Find the token with this password.
         Any user can trigger this, so each token's password is computed only once."""
         rows = self._cluster.state.access.tokens.rows
-        if len(self._ids) > 2 * MAX_TOKENS or self.keys() is not self._indexed_with:
-            self._ids.clear()
+        if len(self._indexed_ids) > 2 * MAX_TOKENS or self.keys() is not self._indexed_with:
+            self._indexed_ids.clear()
             self._by_password.clear()
             self._indexed_with = self.keys()
-        for token_id in () if password in self._by_password else rows.keys() - self._ids:
-            self._ids.add(token_id)
+        for token_id in () if password in self._by_password else rows.keys() - self._indexed_ids:
+            self._indexed_ids.add(token_id)
             token_password = self.password(rows[token_id])
             if token_password is not None:
                 self._by_password[token_password] = token_id
@@ -88,16 +88,16 @@ class TokenKeys:
         if key in self._credentials:
             return succeed(self._credentials[key])
 
-        def made(found: SetCredential) -> SetCredential:
+        def cache(derived: SetCredential) -> SetCredential:
             if len(self._credentials) >= MAX_CACHED_CREDENTIALS:
                 self._credentials.clear()
-            self._credentials[key] = found
-            return found
+            self._credentials[key] = derived
+            return derived
 
         text = b64encode(password).decode()
         # An earlier login in the queue may have the same token.
         return self.compute(lambda: self._credentials.get(key) or credential(token_id, text, mechanism)).addCallback(
-            made
+            cache
         )
 
     def proved(self, token_id: str) -> AuthenticatedUser:

@@ -65,10 +65,11 @@ class AuditLogTests(SynchronousTestCase):
         for number in range(5):
             self.audit.login(CLIENT, "PLAIN", str(number))
             self.audit.changed(CLIENT, "OffsetCommit", ["g"])
-        self.audit.changed(CLIENT, "DeleteTopics", ["x" * 999] * (audit.NAMES + 1))
+        self.audit.changed(CLIENT, "DeleteTopics", ["x" * 999] * (audit.MAX_NAMES_PER_LINE + 1))
         last = self.lines[4]
         self.assertEqual(
-            (len(last["names"]), len(last["names"][0]), last["more"]), (audit.NAMES, audit.MAX_TEXT_LENGTH + 1, 1)
+            (len(last["names"]), len(last["names"][0]), last["more"]),
+            (audit.MAX_NAMES_PER_LINE, audit.MAX_TEXT_LENGTH + 1, 1),
         )
         self.clock.advance(audit.PERIOD_S)
         self.audit.login(CLIENT, "PLAIN")

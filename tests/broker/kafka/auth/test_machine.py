@@ -121,7 +121,7 @@ class OrderTests(Base):
             scram.set_server_first(client.bare(scram.get_client_first()))
             answer = client.bare(scram.get_client_final())
             if password == "wrong":
-                self.node.step_on(authentication.FAILED_S)
+                self.node.step_on(authentication.DISCONNECT_DELAY_S)
                 self.assertEqual((answer, client.closed), ("", True))
             else:
                 scram.set_server_final(answer)
@@ -142,7 +142,7 @@ class FailureTests(Base):
             client = LoginClient(self.node)
             said.append(client.log_in(user, password, mechanism))
             self.assertEqual((client.closed, len(client.logged)), (False, 1))
-            self.node.step_on(authentication.FAILED_S)
+            self.node.step_on(authentication.DISCONNECT_DELAY_S)
             self.assertTrue(client.closed)
         self.assertEqual(said[0]["error_code"], errors.SASL_AUTHENTICATION_FAILED)
         self.assertEqual(said, said[:1] * 3)
