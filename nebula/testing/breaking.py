@@ -1,6 +1,7 @@
 """Kills, freezes and restarts a demo's nodes at the console's request.
 
-A node finds it by the variable NEBULA_CHAOS, a Unix socket that only the demo has. One line of JSON goes each way.
+The process that started the nodes injects the faults. A node reaches it through the Unix socket that the variable
+NEBULA_CHAOS names, which only the demo sets. A request and its response are one line of JSON each.
 """
 
 from __future__ import annotations

@@ -23,7 +23,10 @@ from nebula.testing.faults.named import is_number
 from nebula.wire.queue_restrictions import QueueRestrictions
 
 MAX_HELD = 100_000
-"""The jobs that the pool may acquire. It holds the retries that became due too late, and they must not block others."""
+"""The number of jobs that the pool may acquire.
+
+It holds retries that became due during the run, and these must not block other jobs.
+"""
 
 
 class InlinePool(HandlerPool):
@@ -39,7 +42,7 @@ class InlinePool(HandlerPool):
         """`observer` reads the offsets, and `attempted` gets the record of each attempt."""
         super().__init__(*arguments)
         self._observer, self._attempted, self._raises, self._timeout = observer, attempted, raises, timeout
-        self._too_late: list[FetchedJob[Any]] = []
+        self._postponed: list[FetchedJob[Any]] = []
 
     async def run(self, topics: Sequence[str], given: Consume, options: SourceOptions) -> None:
         self._topics, self._group = frozenset(topics), given.group or ""
@@ -72,7 +75,7 @@ class InlinePool(HandlerPool):
             await self._work(HandlerSlot(), None)
         finally:
             self._source.stop()
-            for job in self._too_late:
+            for job in self._postponed:
                 self._source.settle(job, JobOutcome.RETURNED)
         await self._ended()
 
@@ -96,7 +99,7 @@ class InlinePool(HandlerPool):
         topic, partition, offset = job.record[:3]
         if topic == self._retry_topic and offset >= self._due_retries.get(partition, (0, 0))[1]:
             job.move(JobState.TAKEN)
-            self._too_late.append(job)
+            self._postponed.append(job)
         else:
             self._attempted.append(job.message)
             await super()._attempt(slot, job)

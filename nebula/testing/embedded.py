@@ -1,4 +1,4 @@
-"""A real cluster inside this process: the broker's own code on real ports and a real disk, for tests and for coding.
+"""A real cluster inside this process: the broker's own code on real ports and a real disk, for tests and development.
 
 ::
 
@@ -51,7 +51,7 @@ class EmbeddedCluster:
             raise_open_files()  # macOS starts with 256
         self._reactor = reactor
         self._settings = {"group_initial_delay": 0.0, **with_current_names(settings)}
-        self._own = directory is None
+        self._owns_directory = directory is None
         self.directory = directory or new_directory()
         self.base = base if base is not None else free_base(size)
         self.names = [f"n{number}" for number in range(1, size + 1)]
@@ -76,7 +76,7 @@ class EmbeddedCluster:
         """The first node's HTTP port, for `schema.registry.url`, records and the console.
         It opens when this is first asked for.
 
-        :raises nebula.model.StartRefused: the nodes do not run, or the port cannot be had.
+        :raises nebula.model.StartRefused: the nodes do not run, or the port cannot be opened.
         """
         from nebula.tap import http_server
 
@@ -99,7 +99,7 @@ class EmbeddedCluster:
         ports = {name: self.base + i for i, name in enumerate(self.names)}
         try:
             for name in self.names:
-                self._begin(name, ports)
+                self._create_node(name, ports)
         except BaseException:
             self.stop()
             raise
@@ -108,15 +108,15 @@ class EmbeddedCluster:
         ready = gatherResults([node.ready for node in self.nodes.values()], consumeErrors=True)
         return ready.addCallback(lambda _nodes: self)
 
-    def _begin(self, name: str, ports: dict[str, int]) -> None:
+    def _create_node(self, name: str, ports: dict[str, int]) -> None:
         peers = {other: ("127.0.0.1", port) for other, port in ports.items() if other != name}
         folder = os.path.join(self.directory, f"data_{name}")
         settings = NodeSettings(node=name, port=ports[name], peers=peers, data_dir=folder, **self._settings)
         node = NebulaNode(settings, self._reactor, self.system)
         node.begin()
         self.nodes[name] = node
-        for call in self.on_begin:
-            call(node)
+        for callback in self.on_begin:
+            callback(node)
 
     async def restart(self) -> None:
         """Drop all client connections, stop all nodes, and start them again with their data."""
@@ -140,8 +140,10 @@ class EmbeddedCluster:
         }
 
         def deposed() -> bool:
-            left = [each for each, term in leaders.items() if each.leads and each.term == term and not each.stopped]
-            for replica in left:
+            remaining = [
+                each for each, term in leaders.items() if each.leads and each.term == term and not each.stopped
+            ]
+            for replica in remaining:
                 others = [voter for voter in replica.members.voters if voter != replica.leader]
                 if not others:
                     replica.wake()
@@ -149,7 +151,7 @@ class EmbeddedCluster:
                     self._reactor.callLater(0, replica.members.start_election)
                 elif not replica.members.transferring:
                     replica.members.transfer(max(others, key=replica.members.progress))
-            return not any(replica.leads for replica in left)
+            return not any(replica.leads for replica in remaining)
 
         nodes = list(self.nodes.values())
         if leaders:
@@ -162,9 +164,9 @@ class EmbeddedCluster:
         :raises ValueError: there is no such topic.
         """
         sizes = {
-            name: len(known.partitions)
+            name: len(description.partitions)
             for node in self.nodes.values()
-            for name, known in node.view.state.topics.topics.items()
+            for name, description in node.view.state.topics.topics.items()
             if name == topic or (topic == ANY and not name.startswith("__"))
         }
         if not sizes:
@@ -173,20 +175,20 @@ class EmbeddedCluster:
             )
             raise ValueError(f"{missing} first, or pass nth")
 
-        def led() -> bool:
+        def all_have_leaders() -> bool:
             replicas = [row for node in self.nodes.values() for row in node.replicas.by_name.items()]
             served = {tp for tp, each in replicas if tp.topic in sizes and each.serving}
             return len(served) >= sum(sizes.values())
 
-        await until(self.node, f"{topic} has leaders", led)
+        await until(self.node, f"{topic} has leaders", all_have_leaders)
         await self.depose_leaders(sizes)
-        await until(self.node, f"{topic} has new leaders", led)
+        await until(self.node, f"{topic} has new leaders", all_have_leaders)
 
     def stop(self) -> Deferred[None]:
         """Stop all nodes, and remove the directory if this object made it. The Deferred fires when that is done."""
 
         def clean_up(_results: Any) -> None:
-            if self._own:
+            if self._owns_directory:
                 remove_directory(self.directory)
 
         stopped = gatherResults([node.stopService() for node in self.nodes.values()], consumeErrors=True)

@@ -27,29 +27,29 @@ from typing import Any
 
 from nebula.platforms import HAS_PIDFD
 
-NEEDED = (
+NODE_MODULES = (
     "twisted.scripts.twistd", "nebula.tap", "nebula.broker.node", "nebula.broker.process.epoll",
     "nebula.broker.process.logs", "nebula.broker.process.supervisor", "nebula.cli.first_start",
     "nebula.broker.http.server",
 )  # fmt: skip
 """The modules that a node imports, some of them only during startup."""
 READ_AT_IMPORT = ("NEBULA_NATIVE", "NEBULA_KERNEL", "PYTHONPATH")
-"""Variables that a fork cannot obey any more."""
+"""Environment variables that are read at import time, so that a fork cannot change them."""
 POLL_S = 0.01
 """The interval at which a process without a pidfd is polled."""
 FunctionCalls = Sequence[tuple[str, Any]]
-"""Functions by their full names ("package.module:function"), each with its argument, which JSON can write."""
+"""Functions by their full names ("package.module:function"), each with its argument, which must be valid JSON."""
 
 
 class ForkedProcess:
-    """A process as `subprocess.Popen` would show it."""
+    """A child of the fork server, with a part of the interface of `subprocess.Popen`."""
 
     def __init__(self, server: ForkServer, pid: int) -> None:
         self.pid = pid
         self.returncode: int | None = None
         self._server = server
         self._lock = Lock()
-        """The server tells a process's end once: then the system may give its number to another one."""
+        """The server reports an exit only once, because the system may then reuse the process ID."""
         self._handle = os.pidfd_open(pid) if HAS_PIDFD else None
         """A pidfd, which refers to this process even if its ID is reused."""
 
@@ -63,13 +63,13 @@ class ForkedProcess:
     def wait(self, timeout: float | None = None) -> int:
         """The exit code, once it has ended. :raises TimeoutExpired: it runs longer than `timeout`."""
         deadline = math.inf if timeout is None else time.monotonic() + timeout
-        end = select.poll()
+        poller = select.poll()
         if self._handle is not None:
-            end.register(self._handle, select.POLLIN)
+            poller.register(self._handle, select.POLLIN)
         while (code := self.poll()) is None:
             if (left_s := deadline - time.monotonic()) <= 0:
                 raise subprocess.TimeoutExpired(f"process {self.pid}", timeout or 0)
-            end.poll(1000 * min(left_s, POLL_S if self._handle is None else 60))
+            poller.poll(1000 * min(left_s, POLL_S if self._handle is None else 60))
         return code
 
     def send_signal(self, sig: int) -> None:
@@ -92,7 +92,7 @@ class ForkedProcess:
 
 
 class ForkServer:
-    """The process that nodes are forks of, seen from its owner."""
+    """The owner's handle on the process from which nodes are forked."""
 
     def __init__(self, connection: socket.socket, wait: Callable[[], object]) -> None:
         """`wait` returns when the process has ended."""
@@ -104,11 +104,11 @@ class ForkServer:
     def start(self, calls: FunctionCalls, environ: Mapping[str, str], directory: str, log: str) -> ForkedProcess:
         """Start a process that makes these calls, and then ends. `log` is the file for what it prints."""
         order = {"calls": [*calls], "environ": dict(environ), "directory": directory, "log": log}
-        return ForkedProcess(self, self._ask(order))
+        return ForkedProcess(self, self._request(order))
 
     def exit_code(self, pid: int) -> int | None:
         """Poll for a process's exit code; None while it runs."""
-        return self._ask(pid)
+        return self._request(pid)
 
     def close(self) -> None:
         """Stop the fork server and all its children."""
@@ -116,14 +116,14 @@ class ForkServer:
             self._connection.shutdown(socket.SHUT_RDWR)
             self._wait()
 
-    def _ask(self, question: Any) -> Any:
+    def _request(self, request: Any) -> Any:
         with self._lock:
-            self._lines.write(json.dumps(question) + "\n")
+            self._lines.write(json.dumps(request) + "\n")
             self._lines.flush()
             return json.loads(self._lines.readline())
 
 
-_present: ForkServer | None = None
+_current_server: ForkServer | None = None
 _lock = Lock()
 usual = False
 """Whether this process's clusters fork their nodes by default. Nebula's own tests set it."""
@@ -136,7 +136,7 @@ def prepare() -> None:
 
     from nebula import wire
 
-    for module in NEEDED:
+    for module in NODE_MODULES:
         import_module(module)
     list(getPlugins(IServiceMaker))  # twistd imports them all to find one
     wire.prepare()
@@ -147,18 +147,18 @@ def prepare() -> None:
 
 def fork_server() -> ForkServer:
     """Return this process's fork server, which is started on first use. This process may have threads."""
-    global _present
+    global _current_server
     with _lock:
-        if _present is None or _present.owner != os.getpid():
-            _present = _start_server(prepare, {})
-        return _present
+        if _current_server is None or _current_server.owner != os.getpid():
+            _current_server = _start_server(prepare, {})
+        return _current_server
 
 
 def preload(library: str, prepare: Callable[[], object]) -> None:
     """Give this process a fork server that has preloaded a shared library, and has called `prepare`."""
-    global _present
-    _present = _start_server(prepare, {"LD_PRELOAD": library})
-    atexit.register(_present.close)
+    global _current_server
+    _current_server = _start_server(prepare, {"LD_PRELOAD": library})
+    atexit.register(_current_server.close)
 
 
 def _start_server(prepare: Callable[[], object], variables: Mapping[str, str]) -> ForkServer:
@@ -174,7 +174,7 @@ def _start_server(prepare: Callable[[], object], variables: Mapping[str, str]) -
 def fork_from_here(prepare: Callable[[], object] = prepare) -> None:
     """Make this process's fork server a fork of itself. This process has no threads yet.
     `prepare` is called in the fork."""
-    global _present
+    global _current_server
     ours, theirs = socket.socketpair()
     pid = os.fork()
     if not pid:
@@ -186,8 +186,8 @@ def fork_from_here(prepare: Callable[[], object] = prepare) -> None:
         finally:
             os._exit(0)
     theirs.close()
-    _present = ForkServer(ours, partial(os.waitpid, pid, 0))
-    atexit.register(_present.close)  # so that this process's resource usage includes its nodes'
+    _current_server = ForkServer(ours, partial(os.waitpid, pid, 0))
+    atexit.register(_current_server.close)  # so that this process's resource usage includes its nodes'
 
 
 def _serve(connection: socket.socket) -> None:
@@ -197,18 +197,18 @@ def _serve(connection: socket.socket) -> None:
     running: set[int] = set()
     with connection.makefile("rw") as lines:
         for line in iter(lines.readline, ""):
-            question = json.loads(line)
-            answer: int | None
-            if isinstance(question, dict):
-                answer = os.fork()
-                if not answer:
-                    _become(**question)
-                running.add(answer)
+            request = json.loads(line)
+            response: int | None
+            if isinstance(request, dict):
+                response = os.fork()
+                if not response:
+                    _run_child(**request)
+                running.add(response)
             else:
-                ended, status = os.waitpid(question, os.WNOHANG)
-                answer = os.waitstatus_to_exitcode(status) if ended else None
+                ended, status = os.waitpid(request, os.WNOHANG)
+                response = os.waitstatus_to_exitcode(status) if ended else None
                 running.discard(ended)
-            lines.write(f"{json.dumps(answer)}\n")
+            lines.write(f"{json.dumps(response)}\n")
             lines.flush()
     for pid in running:
         os.kill(pid, signal.SIGKILL)
@@ -223,8 +223,8 @@ def twistd(arguments: list[str]) -> None:
     run()
 
 
-def _become(calls: FunctionCalls, environ: dict[str, str], directory: str, log: str) -> None:
-    """Turn this fork into what was ordered."""
+def _run_child(calls: FunctionCalls, environ: dict[str, str], directory: str, log: str) -> None:
+    """Set up this fork's environment, make the calls, and exit."""
     code = 1
     try:
         os.setsid()

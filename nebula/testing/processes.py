@@ -47,6 +47,7 @@ class ClusterFailed(NebulaError):
     code = "NEB-9001"
 
 
+DESCRIBE_CLUSTER = 60
 SURPRISE = re.compile(r"Traceback \(most recent call last\)|Unhandled")
 BASES = [first + step for first in (21001, 25001, 17001, 13001, 9001) for step in range(0, 1000, 10)]
 """No two bases share a port, so a cluster that is being restarted keeps all of its own.
@@ -55,7 +56,10 @@ _bases = cycle(BASES)
 _claims: dict[int, bool] = {}
 """The bases that this process has reserved, oldest first. Threads share it, so each change is one operation."""
 RECENT_CLAIMS = 25
-"""A process keeps so many bases, and those in use. If it kept all, a long suite would leave none for others."""
+"""The number of recent bases that a process keeps reserved, besides those in use.
+
+If it kept all, a long suite would leave none for other processes.
+"""
 
 
 def free_base(count: int) -> int:
@@ -173,7 +177,7 @@ class ProcessCluster:
         self._environ = dict(os.environ)
         self.add_settings(settings or {})
         self.base = base if base is not None else free_base(size)
-        self._own = directory is None
+        self._owns_directory = directory is None
         self.directory = directory or new_directory()
         self.names = [f"n{i}" for i in range(1, size + 1)]
         self.login = ("admin", password) if password else None
@@ -199,10 +203,10 @@ class ProcessCluster:
         path, self.trusted = (os.path.join(self.directory, name) for name in ("secret", "ca.pem"))
         with open(path, "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
             file.write(secrets.token_hex(32))
-        found = read_secrets(path)
+        cluster_secrets = read_secrets(path)
         with open(self.trusted, "wb") as pem:
-            pem.write(client_authorities(found))
-        self.login = self.login or ("admin", admin_password(found[0]))
+            pem.write(client_authorities(cluster_secrets))
+        self.login = self.login or ("admin", admin_password(cluster_secrets[0]))
         self._environ |= {"NEBULA_SECRET_FILE": path}
 
     def __enter__(self) -> Self:
@@ -256,10 +260,10 @@ class ProcessCluster:
     def _forks(self, name: str) -> bool:
         """Whether this node starts as a fork.
         It cannot if it has another command, or an environment that the fork's imports did not see."""
-        usual = getattr(self.command, "__func__", None) is ProcessCluster.command and not self.wrapper
+        has_default_command = getattr(self.command, "__func__", None) is ProcessCluster.command and not self.wrapper
         environ = self.environ(name)
-        seen = all(environ.get(each) == os.environ.get(each) for each in fork_server.READ_AT_IMPORT)
-        return self._forked and usual and seen
+        has_same_imports = all(environ.get(each) == os.environ.get(each) for each in fork_server.READ_AT_IMPORT)
+        return self._forked and has_default_command and has_same_imports
 
     def _first(self, name: str) -> fork_server.FunctionCalls:
         """The calls that a forked node's process makes before anything else."""
@@ -334,19 +338,19 @@ class ProcessCluster:
     def node_of(self, broker_id: int) -> str:
         """The name of the node that has this Kafka node id."""
         with self.any_client() as client:
-            ports = {b["node_id"]: b["port"] for b in client.metadata([])["brokers"]}
-        return self.names[int(ports[broker_id]) - 2000 - self.base]
+            ports = {broker["node_id"]: broker["port"] for broker in client.metadata([])["brokers"]}
+        return self.names[Ports.of_clients(int(ports[broker_id])).gossip - self.base]
 
     def controller(self, seconds: float = PATIENT_S) -> str:
         """The name of the node that leads the controller's group. Waits until there is one."""
 
-        def led() -> str | None:
+        def find_leader() -> str | None:
             with self.any_client() as client:
-                about = client.call(60, 0, {"include_cluster_authorized_operations": False})
-                name = self.node_of(about["controller_id"])  # Metadata names some node if there is no controller
+                description = client.call(DESCRIBE_CLUSTER, 0, {"include_cluster_authorized_operations": False})
+                name = self.node_of(description["controller_id"])  # Metadata names some node if there is no controller
             return name if self.processes[name].poll() is None else None
 
-        return str(eventually("a controller", led, seconds))
+        return str(eventually("a controller", find_leader, seconds))
 
     @overload
     def client(self, name: str) -> WireClient: ...
@@ -385,14 +389,14 @@ class ProcessCluster:
     def leader_of(self, topic: str, partition: int, seconds: float = PATIENT_S) -> str:
         """The name of the node that leads a partition. Creates the topic if there is none, and waits for a leader."""
 
-        def led() -> str | None:
+        def find_leader() -> str | None:
             with self.any_client() as client:
                 rows = client.metadata([topic])["topics"][0]["partitions"]
             leaders = [row["leader_id"] for row in rows if row["partition_index"] == partition]
             name = self.node_of(leaders[0]) if leaders and leaders[0] > 0 else None
             return name if name is not None and self.processes[name].poll() is None else None
 
-        return str(eventually(f"a leader of {topic}-{partition}", led, seconds))
+        return str(eventually(f"a leader of {topic}-{partition}", find_leader, seconds))
 
     def kill(self, name: str, how: int = SIGKILL) -> int:
         """Send a node a signal, wait until it has ended, and return its exit code."""
@@ -433,9 +437,9 @@ class ProcessCluster:
             process.wait(PATIENT_S)
         for process in list(self._pipes):
             self._close_pipe(process)
-        surprises = self.surprises() if judge else []
-        if self._own:
+        tracebacks = self.surprises() if judge else []
+        if self._owns_directory:
             remove_directory(self.directory)
-        if surprises:
-            text = "\n".join(line[:3000].replace("\\n", "\n    ") for line in surprises[:3])
-            raise ClusterFailed(f"{len(surprises)} tracebacks in the nodes' logs:\n{text}")
+        if tracebacks:
+            text = "\n".join(line[:3000].replace("\\n", "\n    ") for line in tracebacks[:3])
+            raise ClusterFailed(f"{len(tracebacks)} tracebacks in the nodes' logs:\n{text}")

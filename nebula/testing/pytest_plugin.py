@@ -19,8 +19,10 @@ if TYPE_CHECKING:
 
 
 class PlainImports:
-    """Finds Nebula's modules before pytest does.
-    It would rewrite the asserts of all that come with a plugin, which takes seconds."""
+    """Finds Nebula's modules before pytest's import hook does.
+
+    That hook would rewrite the asserts of every module in a plugin's distribution, which takes seconds.
+    """
 
     @staticmethod
     def find_spec(name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
@@ -68,9 +70,8 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    if any(item.get_closest_marker(REPLAY_MARKER) for item in session.items) and not os.environ.get(
-        "NEBULA_TEST_BROKERS"
-    ):
+    has_replay_marker = any(item.get_closest_marker(REPLAY_MARKER) for item in session.items)
+    if has_replay_marker and not os.environ.get("NEBULA_TEST_BROKERS"):
         _register_runs(session.config)
 
 
@@ -110,8 +111,10 @@ def nebula(request: pytest.FixtureRequest) -> Iterator[Broker | ExternalBroker]:
     from nebula.platforms import UnsupportedPlatform
 
     if bootstrap := os.environ.get("NEBULA_TEST_BROKERS"):
-        alone = "PYTEST_XDIST_WORKER" not in os.environ
-        with testing.ExternalBroker(bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=alone) as external:
+        is_only_user = "PYTEST_XDIST_WORKER" not in os.environ
+        with testing.ExternalBroker(
+            bootstrap, os.environ.get("NEBULA_TEST_REGISTRY", ""), clean_up=is_only_user
+        ) as external:
             yield external
         return
     try:

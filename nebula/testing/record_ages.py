@@ -46,8 +46,10 @@ class ClockAdvances(ReplicaListener):
         self._advances.append(ClockAdvance(int(time.time() * 1000), int(ahead_s * 1000), ends))
 
     def by_brokers_clock(self, group: GroupID, offset: Offset, timestamp_ms: int) -> int:
-        """Convert the timestamp of the record at `offset`, or the largest one up to it,
-        to the broker's clock. -1 stays."""
+        """Convert the timestamp of the record at `offset`, or the largest one up to it, to the broker's clock.
+
+        A missing timestamp, -1, is returned unchanged.
+        """
         stored_by_ms: float = time.time() * 1000
         for advance in reversed(self._advances if timestamp_ms >= 0 else ()):
             if offset < advance.ends.get(group, 0):
@@ -60,6 +62,8 @@ class ClockAdvances(ReplicaListener):
 
 
 class _AdjustedAges(Ages):
+    """The ages of one replica's segments, by the broker's clock."""
+
     def __init__(self, replica: Replica, advances: ClockAdvances) -> None:
         super().__init__(replica.log.ages._files, replica.log.ages._chain)
         self._group = replica.group

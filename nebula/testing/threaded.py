@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 MAX_ADVANCE_S = 3600.0
 """The timeout of `advance`, which may deliver millions of schedules. A step without progress fails much sooner."""
-SLOWEST_S = 120.0
+CALL_TIMEOUT_S = 120.0
 """How long a start or a stop may take on a busy machine."""
 ADDRESS_VARIABLES = "KAFKA_BOOTSTRAP_SERVERS", "NEBULA_BROKERS", "NEBULA_TEST_BROKERS"
 
@@ -86,11 +86,11 @@ class Broker(NamedFaults):
         """A new client of this broker and its schema registry. `stop` closes it."""
         from nebula.client import NebulaClient
 
-        made = NebulaClient(self.bootstrap, **settings)
-        made._find_registry = lambda: self.registry_url
-        self._clients.append(made)
+        client = NebulaClient(self.bootstrap, **settings)
+        client._find_registry = lambda: self.registry_url
+        self._clients.append(client)
         self._set_client_clocks(self.cluster.system.ahead_s)
-        return made
+        return client
 
     def start_application(
         self, command: Sequence[str], *, env: Mapping[str, str] | None = None, max_restarts: int = 10, **options: Any
@@ -294,14 +294,16 @@ class Broker(NamedFaults):
 
     def _end(self) -> None:
         """End the reactor and its thread.
-        Only then can its descriptors be closed, for `callFromThread` writes to one at its end."""
+        Only then can its descriptors be closed, because `callFromThread` writes to one at its end."""
         self._reactor.callFromThread(self._reactor.stop)
-        self._thread.join(SLOWEST_S)
+        self._thread.join(CALL_TIMEOUT_S)
         if not self._thread.is_alive():
             close_reactor(self._reactor)
 
-    def _call(self, act: Callable[[], Any], then: Callable[[], object] = lambda: None, timeout_s: float = 0) -> Any:
-        """Call `act` in the reactor's thread, and wait for its result.
+    def _call(
+        self, function: Callable[[], Any], then: Callable[[], object] = lambda: None, timeout_s: float = 0
+    ) -> Any:
+        """Call `function` in the reactor's thread, and wait for its result.
         `then` is called there immediately afterwards."""
         if not self._thread.is_alive():
             raise ClusterFailed("the broker is not running")
@@ -313,13 +315,13 @@ class Broker(NamedFaults):
             failed.append(failure.value or ClusterFailed("no reason was given"))
 
         def begin() -> None:
-            outcome: Deferred[Any] = self._lock.run(act)
+            outcome: Deferred[Any] = self._lock.run(function)
             outcome.addCallbacks(results.append, note)
             outcome.addCallback(lambda _result: done.set())
             outcome.addCallback(lambda _result: then())
 
         self._reactor.callFromThread(begin)
-        timeout_s = timeout_s or SLOWEST_S
+        timeout_s = timeout_s or CALL_TIMEOUT_S
         if not done.wait(timeout_s + self._paused_s):
             raise ClusterFailed(f"the broker did not respond within {timeout_s:g} s")
         if failed:

@@ -10,7 +10,7 @@ from nebula.testing.processes import ClusterFailed, ProcessCluster
 
 
 class NodeEnded(ClusterFailed):
-    """A node's process has ended, although nobody asked it to."""
+    """A node's process has exited without a request to stop."""
 
 
 class WatchedCluster(ProcessCluster):

@@ -15,6 +15,8 @@ from nebula.records.record import build_batch, read_records
 
 
 class WireClient:
+    """One connection to one node."""
+
     def __init__(
         self,
         address: HostPort,
@@ -32,7 +34,7 @@ class WireClient:
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
             self._socket = tls.wrap_socket(self._socket, server_hostname=address[0])
-        self._serial = 0
+        self._correlation_id = 0
         if login is not None:
             self._authenticate(*login)
 
@@ -40,10 +42,10 @@ class WireClient:
         from scramp import ScramClient
 
         scram = ScramClient(["SCRAM-SHA-256"], user, password)
-        self.call(17, 1, {"mechanism": scram.mechanism_name})
-        first = self.call(36, 2, {"auth_bytes": scram.get_client_first().encode()})
+        self.call(wire.NUMBERS["SaslHandshake"], 1, {"mechanism": scram.mechanism_name})
+        first = self.call(wire.NUMBERS["SaslAuthenticate"], 2, {"auth_bytes": scram.get_client_first().encode()})
         scram.set_server_first(bytes(first["auth_bytes"]).decode())
-        final = self.call(36, 2, {"auth_bytes": scram.get_client_final().encode()})
+        final = self.call(wire.NUMBERS["SaslAuthenticate"], 2, {"auth_bytes": scram.get_client_final().encode()})
         if final["error_code"]:
             raise PermissionError(final["error_message"])
 
@@ -64,18 +66,20 @@ class WireClient:
     def send(self, api_key: int, version: int, body: dict[str, Any]) -> None:
         """Send a request without waiting for its response.
         A JoinGroup's response may come only after another client's request."""
-        self._serial += 1
-        self._socket.sendall(b"".join(wire.encode_request(api_key, version, self._serial, "nebula-testing", body)))
+        self._correlation_id += 1
+        self._socket.sendall(
+            b"".join(wire.encode_request(api_key, version, self._correlation_id, "nebula-testing", body))
+        )
 
     def answer(self, api_key: int, version: int) -> dict[str, Any]:
         """Read the response to the request that was sent last. :raises OSError: the connection broke or timed out."""
-        size = struct.unpack(">i", self._exactly(4))[0]
-        serial, answer = wire.decode_response(api_key, version, memoryview(self._exactly(size)))
-        if serial != self._serial:
-            raise OSError(f"response {serial} does not match request {self._serial}")
-        return answer
+        size = struct.unpack(">i", self._read_exactly(4))[0]
+        correlation_id, response = wire.decode_response(api_key, version, memoryview(self._read_exactly(size)))
+        if correlation_id != self._correlation_id:
+            raise OSError(f"response {correlation_id} does not match request {self._correlation_id}")
+        return response
 
-    def _exactly(self, size: int) -> bytes:
+    def _read_exactly(self, size: int) -> bytes:
         parts = bytearray()
         while len(parts) < size:
             part = self._socket.recv(min(size - len(parts), 1 << 20))
@@ -86,7 +90,7 @@ class WireClient:
 
     def metadata(self, topics: list[str] | None, create: bool = True) -> dict[str, Any]:
         wanted = None if topics is None else [{"name": name} for name in topics]
-        return self.call(3, 9, {"topics": wanted, "allow_auto_topic_creation": create})
+        return self.call(wire.NUMBERS["Metadata"], 9, {"topics": wanted, "allow_auto_topic_creation": create})
 
     def produce(
         self,
@@ -101,13 +105,17 @@ class WireClient:
         time_ms = int(time.time() * 1000) if time_ms is None else time_ms
         built = build_batch([(key, value, (), time_ms) for key, value in records], **batch)
         data = [{"name": topic, "partition_data": [{"index": partition, "records": built}]}]
-        response = self.call(0, 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
+        response = self.call(wire.NUMBERS["Produce"], 9, {"acks": -1, "timeout_ms": 5000, "topic_data": data})
         return dict(response["responses"][0]["partition_responses"][0])
 
     def offset_at(self, topic: str, partition: int, time: int) -> int:
         """ListOffsets: -2 asks for a partition's first offset, and -1 for its end offset. Returns -1 for any error."""
         topics = [{"name": topic, "partitions": [{"partition_index": partition, "timestamp": time}]}]
-        return int(self.call(2, 5, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][0]["offset"])
+        return int(
+            self.call(wire.NUMBERS["ListOffsets"], 5, {"replica_id": -1, "topics": topics})["topics"][0]["partitions"][
+                0
+            ]["offset"]
+        )
 
     def fetch(self, topic: str, partition: int, offset: int, max_wait_ms: int = 100) -> dict[str, Any]:
         """Fetch from one partition, and return its row of the response.
@@ -119,8 +127,12 @@ class WireClient:
             "max_bytes": 1 << 22,
             "topics": [{"topic": topic, "partitions": [part]}],
         }
-        row = dict(self.call(1, 11, body)["responses"][0]["partitions"][0])
+        row = dict(self.call(wire.NUMBERS["Fetch"], 11, body)["responses"][0]["partitions"][0])
         data = row["records"]
-        found = [r for at, h in walk(data) if not h.is_control for r in read_records(data, at)] if data else []
-        row["values"] = [(r.offset, r.value) for r in found if r.offset >= offset]
+        records = (
+            [record for at, header in walk(data) if not header.is_control for record in read_records(data, at)]
+            if data
+            else []
+        )
+        row["values"] = [(record.offset, record.value) for record in records if record.offset >= offset]
         return row

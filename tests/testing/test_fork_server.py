@@ -71,5 +71,5 @@ class ForkedProcessTests(SynchronousTestCase):
                 (KeyError, 1),
             ):
                 program.side_effect = error
-                fork_server._become([("program", None)], {}, "", "")
+                fork_server._run_child([("program", None)], {}, "", "")
                 self.assertEqual(system._exit.call_args.args, (status,))

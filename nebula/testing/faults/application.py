@@ -74,11 +74,11 @@ class Application:
         self._has_crashed = True
         self._kill()
 
-    def _kill(self, number: int = signal.SIGKILL) -> None:
+    def _kill(self, signal_number: int = signal.SIGKILL) -> None:
         """Send a signal to the process and its children."""
-        with suppress(ProcessLookupError, PermissionError):  # macOS reports the second for a group of zombies
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises PermissionError for a group of zombies
             if not self._lifeline.closed:
-                os.killpg(self._process.pid, number)
+                os.killpg(self._process.pid, signal_number)
 
     def wait(self, timeout: float = 60.0) -> int:
         """Wait until the application has ended for good, and return its exit status.
@@ -100,7 +100,7 @@ class Application:
         return self.wait()
 
     def has_connection(self, connection: Any) -> bool:
-        """Whether the other end of a broker's connection is in the process group. Only Linux tells."""
+        """Whether the other end of a broker's connection is in the process group. This works only on Linux."""
         if connection not in self._connections and connection.open:
             ports = connection.transport.getPeer().port, connection.transport.getHost().port
             self._connections[connection] = not _socket_names(*ports).isdisjoint(_open_files(self._process.pid))
@@ -111,7 +111,10 @@ def _socket_names(local_port: int, remote_port: int) -> set[str]:
     """The names that descriptors of the TCP socket between two ports have in /proc. See proc_net(5)."""
     tables = [path.read_text() for path in map(Path, ("/proc/net/tcp", "/proc/net/tcp6")) if path.exists()]
     rows = [line.split() for table in tables for line in table.splitlines() if f":{local_port:04X} " in line]
-    return {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{remote_port:04X}")}
+    remote_address_column, inode_column = 2, 9
+    return {
+        f"socket:[{row[inode_column]}]" for row in rows if row[remote_address_column].endswith(f":{remote_port:04X}")
+    }
 
 
 def _open_files(process_group: int) -> set[str]:

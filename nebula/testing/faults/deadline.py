@@ -21,7 +21,11 @@ from nebula.testing.faults.runs import FaultRun, calls_of
 REPEAT_S = 5.0
 """How often a late run is interrupted again. Its `finally` blocks and fixtures may wait for the same thing."""
 GRACE_S = 60.0
-"""How long a late run may resist before the process ends. Python handles no signal while it is in most C functions."""
+"""How long after the deadline the process exits if the run cannot be interrupted.
+
+Python handles no signal while it is in most C functions.
+"""
+STDERR_FILENO = 2
 EXIT_S = 15.0
 """How long the interpreter may take to exit after a failed run."""
 
@@ -34,7 +38,7 @@ def run_deadline(
 
     def interrupt(_number: int, frame: FrameType | None) -> None:
         __tracebackhide__ = True
-        # Only in a phase of the test does pytest take an exception for a failure.
+        # pytest reports an exception as a failure only during a phase of the test.
         if not is_debugged() and any(each.f_code.co_name == "from_call" for each, _line in traceback.walk_stack(frame)):
             run.has_hung = True
             pytest.fail(run.timeout_text)
@@ -45,7 +49,7 @@ def run_deadline(
         show_output()
         faults = calls_of([*run.required, *run.drawn]) or "none"
         print(f"\nnebula: {name} hangs, and cannot be interrupted. Its faults: {faults}", file=sys.stderr, flush=True)
-        faulthandler.dump_traceback(2)
+        faulthandler.dump_traceback(STDERR_FILENO)
         os._exit(pytest.ExitCode.TESTS_FAILED)
 
     watchdog = threading.Timer(run.deadline_s + GRACE_S, end_process)

@@ -42,10 +42,12 @@ from nebula.wire import errors
 COMMIT_RETRY_S = 2.0
 """How long a consumer has to repeat a commit that a fault has failed, before its records count as consumed anyway."""
 HEARTBEAT_WAIT_S, HEARTBEAT_DELAY_S = 3.5, 0.1
-"""How long a Fetch waits for its group's next heartbeat after a change of members, and how long that waits then.
+"""How long a Fetch waits for its group's next heartbeat after a change of members, and how long that heartbeat is then
+delayed.
 
 Clients send one every 3 s by default, and most tests end sooner. This way, the member learns of the change just after
-it has received the records."""
+it has received the records.
+"""
 RETRY_S = 0.01
 SHORT_FETCH_MS, SHORT_FETCHES_S = 20, 5.0
 """How long librdkafka's fetches wait at most after a fault has closed a connection, and for how long.
@@ -123,8 +125,9 @@ class FaultInjector:
     _restart: Callable[[], Awaitable[object]] | None = None
     _depose_leaders: Callable[[Sequence[str]], Awaitable[object]] | None = None
     _sleep: Callable[[float], object] = time.sleep
-    """`restart`, `depose_leaders` and `sleep` act on the whole cluster, for the faults "restart",
-    "move_leader" and "pause"."""
+    """`_restart`, `_depose_leaders` and `_sleep` act on the whole cluster, for the faults "restart", "move_leader" and
+    "pause".
+    """
     _short_fetches_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
@@ -261,7 +264,7 @@ class FaultInjector:
         return request.handle()
 
     async def _inject(self, pending: PendingFault, request: ClientRequest) -> Any:
-        """Later requests of the connection wait meanwhile. If the fault closes the connection, they are lost."""
+        """Inject a fault. The connection's later requests wait meanwhile, and are lost if the fault closes it."""
         connection = request.caller.connection
 
         def leave() -> None:
@@ -357,7 +360,7 @@ class FaultInjector:
 
     async def _inject_join_member(self, pending: PendingFault, request: ClientRequest) -> Any:
         group = self._group_of(pending)
-        has_joined = group is not None and group.add_visitor(request, self._wait)
+        has_joined = group is not None and group.add_temporary_member(request, self._wait)
         return await self._after_change_of_members(pending, request, has_joined)
 
     async def _after_change_of_members(self, pending: PendingFault, request: ClientRequest, happened: bool) -> Any:
@@ -387,8 +390,10 @@ class FaultInjector:
         return request.refusal(errors.UNKNOWN_SERVER_ERROR)
 
     async def _inject_expire_lock(self, pending: PendingFault, request: ClientRequest) -> Any:
-        """`run` and Celery would accept their jobs late, and never start one twice. In production another worker has
-        started it by then. So their acknowledgement is confirmed but not applied, and they play that worker too.
+        """Let the locks of the acknowledging member expire.
+
+        `run` and Celery would accept their jobs late, and never start one twice. In production another worker has
+        started it by then. So their acknowledgement is confirmed but not applied, and they stand in for that worker.
         """
         expired, member = False, request.body["member_id"]
         for topic_id, partition in request.acknowledged():

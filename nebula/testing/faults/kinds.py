@@ -22,7 +22,7 @@ READS_OF = {
     GROUP: ("Fetch", "FindCoordinator", "Heartbeat", "OffsetFetch"),
     TRANSACTIONAL_ID: (),
 }
-OF_MEMBERS = COMMITS | {"Fetch", "Heartbeat"}
+MEMBER_APIS = COMMITS | {"Fetch", "Heartbeat"}
 OWN_CLIENT = "nebula-testing"
 """The client ID of the test broker's own requests, which get no faults."""
 
@@ -44,8 +44,8 @@ KINDS = {
         TOPIC, LOOKUPS | {"Produce", "Fetch", "Heartbeat"}, "{request} and its retries are refused for {seconds:g} s"
     ),
     "fail_publish": RequestFaultKind(TOPIC, frozenset({"Produce"}), "{request} fails for good, and nothing is stored"),
-    "rebalance": RequestFaultKind(GROUP, OF_MEMBERS, "a member loses its partitions just before {request}"),
-    "join_member": RequestFaultKind(GROUP, OF_MEMBERS, "another member joins just before {request}, and soon leaves"),
+    "rebalance": RequestFaultKind(GROUP, MEMBER_APIS, "a member loses its partitions just before {request}"),
+    "join_member": RequestFaultKind(GROUP, MEMBER_APIS, "another member joins just before {request}, and soon leaves"),
     "fail_commit": RequestFaultKind(GROUP, COMMITS, "{request} fails, and no offset is stored"),
     "expire_lock": RequestFaultKind(GROUP, frozenset({ACKNOWLEDGE}), "the worker's locks expire just before {request}"),
     "fence_producer": RequestFaultKind(

@@ -32,7 +32,7 @@ class NamedFaults:
         client: str = "",
     ) -> None:
         """Store a request's records or offsets, and close the connection instead of responding."""
-        self._add_fault(_fault("lose_ack", nth, client, topic, group, transactional_id))
+        self._add_fault(_build_fault("lose_ack", nth, client, topic, group, transactional_id))
 
     def delay_request(
         self,
@@ -51,7 +51,7 @@ class NamedFaults:
         """
         if type(overtaken_by) is not int or overtaken_by < 0:
             raise ValueError(f"delay_request: overtaken_by is a number of requests, and cannot be {overtaken_by!r}")
-        fault = _fault("delay_request", nth, client, topic, group, transactional_id, seconds)
+        fault = _build_fault("delay_request", nth, client, topic, group, transactional_id, seconds)
         self._add_fault(fault._replace(overtaken_by=overtaken_by))
 
     def delay_response(
@@ -66,7 +66,7 @@ class NamedFaults:
         client: str = "",
     ) -> None:
         """Handle a request, and respond `seconds` later. Only its connection waits."""
-        self._add_fault(_fault("delay_response", nth, client, topic, group, transactional_id, seconds, api))
+        self._add_fault(_build_fault("delay_response", nth, client, topic, group, transactional_id, seconds, api))
 
     def refuse(
         self,
@@ -79,11 +79,11 @@ class NamedFaults:
         client: str = "",
     ) -> None:
         """Respond to a request, and for `seconds` to all like it, with an error after which clients retry."""
-        self._add_fault(_fault("refuse", nth, client, topic, group, None, seconds, api))
+        self._add_fault(_build_fault("refuse", nth, client, topic, group, None, seconds, api))
 
     def fail_publish(self, topic: str, *, nth: int = 1, client: str = "") -> None:
         """Reject a produce request with UNKNOWN_SERVER_ERROR, after which clients do not retry."""
-        self._add_fault(_fault("fail_publish", nth, client, topic))
+        self._add_fault(_build_fault("fail_publish", nth, client, topic))
 
     def crash(
         self,
@@ -96,34 +96,36 @@ class NamedFaults:
         client: str = "",
     ) -> None:
         """Kill the process of `start_application` that has sent a request. The request is lost unless `handled`."""
-        self._add_fault(_fault("crash", nth, client, topic, group, transactional_id)._replace(handled=bool(handled)))
+        self._add_fault(
+            _build_fault("crash", nth, client, topic, group, transactional_id)._replace(handled=bool(handled))
+        )
 
     def rebalance(self, group: str, *, nth: int = 1, api: str = "", client: str = "") -> None:
         """Take a member's partitions away before its request, as if its session had expired. A commit is rejected."""
-        self._add_fault(_fault("rebalance", nth, client, group=group, api=api))
+        self._add_fault(_build_fault("rebalance", nth, client, group=group, api=api))
 
     def join_member(self, group: str, *, nth: int = 1, api: str = "", client: str = "") -> None:
         """Let another member join the group. It gets its share of the partitions, reads nothing, and leaves."""
-        self._add_fault(_fault("join_member", nth, client, group=group, api=api))
+        self._add_fault(_build_fault("join_member", nth, client, group=group, api=api))
 
     def fail_commit(self, group: str, *, nth: int = 1, client: str = "") -> None:
         """Reject a commit with UNKNOWN_SERVER_ERROR. The member keeps its partitions."""
-        self._add_fault(_fault("fail_commit", nth, client, group=group))
+        self._add_fault(_build_fault("fail_commit", nth, client, group=group))
 
     def expire_lock(self, group: str, *, nth: int = 1, client: str = "") -> None:
         """Let the locks of a share group's worker expire just before it acknowledges a job.
         Its jobs are delivered again."""
-        self._add_fault(_fault("expire_lock", nth, client, group=group))
+        self._add_fault(_build_fault("expire_lock", nth, client, group=group))
 
     def fence_producer(self, transactional_id: str = ANY, *, nth: int = 1, client: str = "") -> None:
         """Start another producer with the same transactional ID just before a transaction commits.
         The transaction is aborted."""
-        self._add_fault(_fault("fence_producer", nth, client, transactional_id=transactional_id))
+        self._add_fault(_build_fault("fence_producer", nth, client, transactional_id=transactional_id))
 
     def move_leader(self, topic: str, *, nth: int | None = None, client: str = "") -> None:
         """Elect new leaders for a topic's partitions: now, or before the `nth` produce request.
         A sole replica is elected again."""
-        fault = _fault("move_leader", 1 if nth is None else nth, client, topic)
+        fault = _build_fault("move_leader", 1 if nth is None else nth, client, topic)
         if nth is None and not client:
             self._inject_now(fault.kind, topic)
         else:
@@ -144,7 +146,7 @@ class NamedFaults:
         if (topic, group, transactional_id, _checked_nth("pause", nth), client) == (None, None, None, 1, ""):
             self._inject_now("pause", seconds=_checked_seconds(seconds))
         else:
-            self._add_fault(_fault("pause", nth, client, topic, group, transactional_id, seconds))
+            self._add_fault(_build_fault("pause", nth, client, topic, group, transactional_id, seconds))
 
     def restart(
         self,
@@ -160,10 +162,10 @@ class NamedFaults:
         if (topic, group, transactional_id, _checked_nth("restart", nth), client) == (None, None, None, 1, ""):
             self._inject_now("restart")
         else:
-            self._add_fault(_fault("restart", nth, client, topic, group, transactional_id))
+            self._add_fault(_build_fault("restart", nth, client, topic, group, transactional_id))
 
 
-def _fault(
+def _build_fault(
     kind: str,
     nth: int,
     client: str,
@@ -186,7 +188,7 @@ def _fault(
     apis = sorted(KINDS[kind].apis & set(READS_OF[targets[0].scope]))
     if api not in ("", *apis):
         raise ValueError(f"{kind}: for {targets[0]}, api can be {', '.join(apis) or 'omitted'}, and not {api!r}")
-    return RequestFault(kind, targets[0], _checked_nth(kind, nth), _checked_seconds(seconds), 0, api, client)
+    return RequestFault(kind, targets[0], _checked_nth(kind, nth), _checked_seconds(seconds), api=api, client=client)
 
 
 def _checked_nth(kind: str, nth: int) -> int:

@@ -100,7 +100,7 @@ class FaultRuns:
         self._notes: list[str] = []
         config.pluginmanager.register(SubtestReports(self))
 
-    def _drives(self, item: pytest.Item) -> bool:
+    def _controls(self, item: pytest.Item) -> bool:
         return bool(self._replayed or item.get_closest_marker(REPLAY_MARKER) or (self._count and _selection(item)))
 
     @pytest.hookimpl(tryfirst=True)
@@ -112,21 +112,21 @@ class FaultRuns:
     def pytest_timeout_set_timer(self, item: pytest.Item, settings: Any) -> bool | None:
         """Take over the limit of pytest-timeout, whose one timer would cover all runs."""
         self._limits_s[item.nodeid] = settings.timeout
-        return self._drives(item) or None
+        return self._controls(item) or None
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
-        if not self._drives(item):
+        if not self._controls(item):
             return None
         self._previous = None
         item.ihook.pytest_runtest_logstart(nodeid=item.nodeid, location=item.location)
-        run = self._once(item, (), self._timeout_s or self._limits_s.get(item.nodeid, FIRST_TIMEOUT_S))
+        run = self._run_once(item, (), self._timeout_s or self._limits_s.get(item.nodeid, FIRST_TIMEOUT_S))
         summary: dict[str, Any] = {"tests": int(run.has_broker), "notes": []}
         unreached = [f"no fault for {each}" for each in dict.fromkeys(run.unreached) if self._count]
         for _rerun in range(_reruns(item)):
             if run.failure and not run.has_broker:
                 return None  # pytest-rerunfailures takes over
-            run = self._once(item, (), run.timeout_s) if run.failure else run
+            run = self._run_once(item, (), run.timeout_s) if run.failure else run
         if self._count and not run.failure and run.has_broker and (selection := _selection(item)):
             if run.is_skipped:
                 summary["notes"] = ["no fault, because it was skipped or is expected to fail"]
@@ -158,7 +158,7 @@ class FaultRuns:
             is_debugged=lambda: self._has_entered_pdb or "pydevd" in sys.modules,
         )
 
-    def _once(self, item: pytest.Item, faults: Sequence[RequestFault], timeout_s: float) -> PytestRun:
+    def _run_once(self, item: pytest.Item, faults: Sequence[RequestFault], timeout_s: float) -> PytestRun:
         if self._previous is not None:
             self._previous.clean_up()
             if isinstance(item, pytest.Function) and item.cls is not None:
@@ -239,7 +239,7 @@ class FaultRuns:
         limit_s = max(self._limits_s.get(item.nodeid, FIRST_TIMEOUT_S), round(plain.seconds + RECOVERY_S))
 
         def run_test(faults: Sequence[RequestFault]) -> PytestRun:
-            return self._once(item, faults, self._timeout_s or min(limit_s, search.timeout_s))
+            return self._run_once(item, faults, self._timeout_s or min(limit_s, search.timeout_s))
 
         search = FaultSearch(run_test, self._count, item.config.getoption("nebula_seed"), selection)
         failed = cast(PytestRun | None, search.find_failure(item.nodeid, plain))
@@ -283,7 +283,7 @@ class FaultRuns:
 def _is_wrong_result(item: pytest.Item, run: FaultRun, error: BaseException, *outer: BaseException) -> bool:
     """Whether a check of the test has raised an exception. `outer` are those that it has caused.
 
-    A built-in type such as RuntimeError does not tell, so its cause decides. Without a cause, it is a wrong result
+    A built-in type such as RuntimeError is ambiguous, so its cause decides. Without a cause, it is a wrong result
     if the test function raises it, or Python itself, as for `[record] = records`.
     """
     if isinstance(error, BaseExceptionGroup):

@@ -39,7 +39,7 @@ RUNNING_BROKERS: list[DrivenBroker] = []
 FIRST_TIMEOUT_S = 600.0
 """The default deadline of a test's first run, whose duration is not known yet."""
 MAX_EFFECTS = 12
-"""The lines of a timeline that are not faults."""
+"""The maximum number of lines in a timeline, apart from the faults."""
 
 
 @dataclass(eq=False)
@@ -60,7 +60,7 @@ class FaultRun:
     """Whether the failure is an error that the application has passed to the test, and not a wrong result."""
     has_hung: bool = False
     is_skipped: bool = False
-    """Whether the test has skipped itself or expects to fail, so that the run shows nothing."""
+    """Whether the test has skipped itself or expects to fail, so that the run proves nothing."""
     unreached: list[str] = field(default_factory=list)
     """The test's clusters and fixtures that cannot get faults, for the summary."""
     began_s: float = field(default_factory=time.monotonic)
@@ -141,7 +141,9 @@ class FaultRun:
         rows = sorted([*faults, *(each._replace(text=f"  {each.text}") for each in shown)], key=lambda each: each.at_s)
         width = max((len(row.client) for row in rows), default=0)
         lines = [f"  {row.at_s - self.began_s:6.2f} s  {row.client:{width}}  {row.text}" for row in rows]
-        return lines + [f"  and {len(effects) - len(shown)} more events"] * (len(effects) > len(shown))
+        if omitted := len(effects) - len(shown):
+            lines.append(f"  and {omitted} more events")
+        return lines
 
 
 def calls_of(faults: Sequence[RequestFault]) -> str:

@@ -68,16 +68,16 @@ class FaultSelection:
         if not is_number(self.max_pause) or not 0 < self.max_pause <= MAX_SECONDS:
             raise ValueError(f"the longest pause must be above 0 and at most {MAX_SECONDS:g} s, not {self.max_pause!r}")
 
-    def why_spared(self, seen: SeenRequest, traffic: RunTraffic) -> str:
+    def why_spared(self, request: SeenRequest, traffic: RunTraffic) -> str:
         """Why a request gets no faults, or an empty string if it may get them."""
         if (
-            (self.clients and not _matches([seen.client], self.clients))
-            or (self.topics and not _matches(seen.topics, self.topics))
-            or _matches([seen.client], self.exclude_clients)
-            or (seen.target.scope == TOPIC and _matches(seen.topics, self.exclude_topics))
+            (self.clients and not _matches([request.client], self.clients))
+            or (self.topics and not _matches(request.topics, self.topics))
+            or _matches([request.client], self.exclude_clients)
+            or (request.target.scope == TOPIC and _matches(request.topics, self.exclude_topics))
         ):
             return "excluded"
-        return "" if self.topics or self.clients else traffic.role_in_test(seen)
+        return "" if self.topics or self.clients else traffic.role_in_test(request)
 
 
 def _matches(names: Collection[str], patterns: Collection[str]) -> bool:
@@ -110,30 +110,32 @@ class FaultDraw:
         self._choices: list[FaultChoice] = []
         self._untested: dict[tuple[str, str, FaultTarget], str] = {}
         """The clients, APIs and targets that have had no fault, each with the reason if it is spared."""
-        recurring = {name for seen in earlier.requests for name in (seen.target, seen.client)}
+        recurring = {name for request in earlier.requests for name in (request.target, request.client)}
         counted: dict[tuple[str, str], dict[FaultTarget, list[SeenRequest]]] = {}
-        for seen in traffic.requests:
-            counted.setdefault((seen.target.scope, counted_api(seen.api)), {}).setdefault(seen.target, []).append(seen)
+        for request in traffic.requests:
+            counted.setdefault((request.target.scope, counted_api(request.api)), {}).setdefault(
+                request.target, []
+            ).append(request)
         for _key, targets in sorted(counted.items()):
             for number, (target, requests) in enumerate(targets.items(), 1):
                 alias = target._replace(name=f"#{number}" if len(targets) > 1 else ANY)
-                clients = {seen.client for seen in requests}
+                clients = {request.client for request in requests}
                 for client in sorted(clients) if len(clients) > 1 and clients <= recurring else [""]:
-                    own = [seen for seen in requests if client in ("", seen.client)]
-                    self._add_choices(target if target in recurring else alias, client, own, traffic)
+                    of_client = [request for request in requests if client in ("", request.client)]
+                    self._add_choices(target if target in recurring else alias, client, of_client, traffic)
 
     def _add_choices(
         self, target: FaultTarget, client: str, requests: Sequence[SeenRequest], traffic: RunTraffic
     ) -> None:
         positions: dict[tuple[str, str], list[int]] = {}
         kinds = sorted({*(self._selection.kinds or KINDS)} - {*self._selection.exclude})
-        for nth, seen in enumerate(requests, 1):
-            why = self._selection.why_spared(seen, traffic)
-            if (seen.api, target.scope) != ("Fetch", GROUP):  # it is listed for its topic
-                self._untested[seen.client, seen.api, target] = why
+        for nth, request in enumerate(requests, 1):
+            why = self._selection.why_spared(request, traffic)
+            if (request.api, target.scope) != ("Fetch", GROUP):  # it is listed for its topic
+                self._untested[request.client, request.api, target] = why
             for kind in () if why else kinds:
-                if _may_draw(kind, seen):
-                    positions.setdefault((kind, seen.api), []).append(nth)
+                if _may_draw(kind, request):
+                    positions.setdefault((kind, request.api), []).append(nth)
         for (kind, api), numbers in positions.items():
             # A delayed produce request arrives after the topic's last one, where no later record hides the reordering.
             # Other requests arrive just after their retry: Kafka's protocol does not protect later commits from them.
@@ -151,10 +153,10 @@ class FaultDraw:
         # A rebalance at a Fetch waits for a heartbeat, and would make most runs slow.
         visible = [each for each in self._choices if each.last or (each.fault.kind in VISIBLE and each.api != "Fetch")]
         choices = [each for each in self._choices if not each.needs_pipeline]
-        long = cycle([each for stall in LONG_STALLS for each in choices if (each.fault.kind, each.api) == stall])
+        long_stalls = cycle([each for stall in LONG_STALLS for each in choices if (each.fault.kind, each.api) == stall])
         first, others = self._shuffled(visible or choices), self._shuffled(choices)
         for number in count(1) if choices else ():
-            if number % LONG_STALL_EVERY == 0 and (stall := next(long, None)):
+            if number % LONG_STALL_EVERY == 0 and (stall := next(long_stalls, None)):
                 yield [self._fault(stall, self._selection.max_pause)]
             elif (choice := next(first)).needs_pipeline:
                 slow = self._fault(choice._replace(last=0), PIPELINE_STALL_S)._replace(kind="delay_response")
@@ -190,15 +192,17 @@ class FaultDraw:
         return [f"no fault for client {client} at {', '.join(texts)}" for client, texts in requests.items()]
 
 
-def _may_draw(kind: str, seen: SeenRequest) -> bool:
-    if seen.api == "Fetch" and KINDS[kind].scope != seen.target.scope:
+def _may_draw(kind: str, request: SeenRequest) -> bool:
+    if request.api == "Fetch" and KINDS[kind].scope != request.target.scope:
         return False
-    if (kind == "crash" and not seen.from_application) or (kind == "fail_publish" and seen.in_setup):
+    if (kind == "crash" and not request.from_application) or (kind == "fail_publish" and request.in_setup):
         return False
-    return seen.api in KINDS[kind].apis
+    return request.api in KINDS[kind].apis
 
 
-class _Parsed(NamedFaults):
+class _FaultCollector(NamedFaults):
+    """Collects the faults that parsed calls request, without injecting them."""
+
     def __init__(self) -> None:
         self.faults: list[RequestFault] = []
 
@@ -221,7 +225,7 @@ def parse_faults(text: str) -> list[RequestFault]:
 
     :raises ValueError: the text is anything else.
     """
-    parsed = _Parsed()
+    parsed = _FaultCollector()
     try:
         for statement in ast.parse(text.strip()).body:
             match statement:

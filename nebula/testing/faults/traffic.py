@@ -41,6 +41,8 @@ class Effect(NamedTuple):
 
 
 class RunTraffic:
+    """Records the requests of one run, and their visible effects."""
+
     def __init__(self) -> None:
         self.requests: list[SeenRequest] = []
         self.effects: list[Effect] = []
@@ -63,16 +65,21 @@ class RunTraffic:
         self._stored: dict[tuple[str, int], int] = {}
         """The first offset of a batch, by its partition and the hash of its records."""
 
-    def role_in_test(self, seen: SeenRequest) -> str:
-        """Whether a request seems to be the test's own, and not the application's: its role, or an empty string.
+    def role_in_test(self, request: SeenRequest) -> str:
+        """The role of a request that seems to come from the test and not from the application; otherwise an empty
+        string.
 
         The input is what a group commits, and is written before anything is read. The output is written afterwards.
         """
-        if seen.api == "Produce" and self._written_early[seen.target.name] and seen.target.name in self._committed:
+        if (
+            request.api == "Produce"
+            and self._written_early[request.target.name]
+            and request.target.name in self._committed
+        ):
             return "the test's input"
-        if seen.api not in READS or self._apis.get((seen.client, seen.target)) == {"Metadata", "Produce"}:
+        if request.api not in READS or self._apis.get((request.client, request.target)) == {"Metadata", "Produce"}:
             return ""
-        is_output = seen.topics and all(self._written_early.get(each) is False for each in seen.topics)
+        is_output = request.topics and all(self._written_early.get(each) is False for each in request.topics)
         return "the test reads the output" if is_output else ""
 
     def note_request(
@@ -146,24 +153,24 @@ class RunTraffic:
     def _note_delivery(self, request: ClientRequest, partition: str, row: dict[str, Any]) -> list[str]:
         before = self._delivered.setdefault((request.client, partition), 0)
         if request.api == ACKNOWLEDGE:
-            again = [
+            redelivered = [
                 (each["first_offset"], each["last_offset"])
                 for each in row["acquired_records"]
                 if each["delivery_count"] > 1
             ]
             uncounted = (each["offset"] for each in row.get("uncounted", ()))  # a lost lock uses none of their attempts
-            again += [(at, at) for at in uncounted if not any(first <= at <= last for first, last in again)]
+            redelivered += [(at, at) for at in uncounted if not any(first <= at <= last for first, last in redelivered)]
         else:
             headers = [header for _at, header in walk(b"".join(row["records"]))]
             first = max(headers[0].base_offset, self._fetch_offsets.get((request.caller.connection, partition), 0))
             self._delivered[request.client, partition] = max(before, headers[-1].end_offset)
             is_of_group = partition.rpartition("-")[0] in self._subscribed  # other readers often begin again
-            again = [(first, min(before, headers[-1].end_offset) - 1)] if first < before and is_of_group else []
+            redelivered = [(first, min(before, headers[-1].end_offset) - 1)] if first < before and is_of_group else []
         return [
             f"offset {first} of {partition} was delivered again"
             if first == last
             else f"offsets {first} to {last} of {partition} were delivered again"
-            for first, last in again
+            for first, last in redelivered
         ]
 
 

@@ -11,9 +11,9 @@ from nebula.testing.history.tasks import list_first_keys
 
 def judge_copy(name: str, source: Iterable[bytes], copy: Iterable[bytes]) -> list[Violation]:
     """Compare the keys of both topics, once the copy has committed the source's end offsets."""
-    wanted, found = Counter(source), Counter(copy)
+    expected, actual = Counter(source), Counter(copy)
     return [
         Violation("not exactly once", name, f"{keys.total()} records are {what}: {list_first_keys(sorted(keys))}")
-        for what, keys in (("missing", wanted - found), ("surplus", found - wanted))
+        for what, keys in (("missing", expected - actual), ("surplus", actual - expected))
         if keys
     ]

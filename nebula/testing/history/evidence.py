@@ -45,11 +45,14 @@ class Writer:
     sent: list[str] = field(default_factory=list)
     """The topic of each record, by number."""
     refused: set[int] = field(default_factory=set)
-    """The numbers of records that are surely not stored.
-    A record whose fate is unknown, as after a timeout, is not among them."""
+    """The numbers of the records that are certainly not stored.
+
+    A record with an unknown outcome, as after a timeout, is not among them.
+    """
     ordered: bool = True
-    """False for a producer that is not idempotent and has several requests in flight:
-    what it sends again may come later."""
+    """False for a producer that is not idempotent and has several requests in flight, because its retries may be
+    reordered.
+    """
 
 
 @dataclass(slots=True)
@@ -67,7 +70,7 @@ class ReaderRun:
 
 
 class Observation(NamedTuple):
-    """A number that somebody saw, and when."""
+    """An observed offset, and the time of the observation."""
 
     value: int
     at: float | None = None
@@ -78,9 +81,9 @@ class View:
     """One observer's successive readings of a value that must never decrease."""
 
     what: str
-    """"end offset", say."""
+    """The name of the observed value, for example the end offset."""
     observer: str
-    looks: list[Observation]
+    observations: list[Observation]
 
 
 @dataclass(slots=True)
@@ -111,11 +114,13 @@ class PartitionHistory:
     topic: str
     partition: int
     stored: Sequence[KnownRecord] | None
-    """All records from the log's start to its end, as they were read last.
-    None if they were not, as in a deleted topic."""
+    """All records from the log's start to its end, as they were read at the end.
+
+    None if they were not read, as in a deleted topic.
+    """
     acknowledged: Sequence[KnownRecord] = ()
     start: int = 0
-    """The first offset that is still there."""
+    """The final log start offset."""
     trimmed: int = 0
     """Records before this offset may be gone, because their deletion was asked for."""
     retained: bool = False
@@ -126,7 +131,7 @@ class PartitionHistory:
     groups: Sequence[GroupReads] = ()
     views: Sequence[View] = ()
     doubtful: Set[bytes] = frozenset()
-    """Keys of tombstones whose fate is unknown. They may have been stored, and may have deleted their keys."""
+    """The keys of tombstones with an unknown outcome. They may have been stored, and may have deleted their keys."""
 
     @property
     def name(self) -> str:

@@ -13,22 +13,22 @@ from nebula.testing.history.evidence import KnownRecord, Name, PartitionHistory,
 # The rules for logs: what was acknowledged is there once, in order, and nothing else is.
 
 
-def lost(case: Case) -> Iterator[Found]:
+def lost(case: Case) -> Iterator[Finding]:
     """An acknowledged record is still there, unless its deletion was asked for or a newer one has its key."""
     for record in case.acknowledged():
         if record.name not in case.offsets and not case.replaceable(record):
-            yield Found(record.offset, f"{_acknowledged_text(record)} and is not there")
+            yield Finding(record.offset, f"{_acknowledged_text(record)} and is not there")
 
 
-def renumbered(case: Case) -> Iterator[Found]:
+def renumbered(case: Case) -> Iterator[Finding]:
     """A record has the offset that was acknowledged."""
     for record in case.history.acknowledged:
         offsets = case.offsets.get(record.name)
         if offsets and record.offset not in offsets and not case.replaceable(record):
-            yield Found(record.offset, f"{_acknowledged_text(record)} and lies at {offsets}")
+            yield Finding(record.offset, f"{_acknowledged_text(record)} and lies at {offsets}")
 
 
-def doubled(case: Case) -> Iterator[Found]:
+def doubled(case: Case) -> Iterator[Finding]:
     """A record of an idempotent producer is stored only once in each epoch of it."""
     twice = {name for name, offsets in case.offsets.items() if len(offsets) > 1}
     first: dict[tuple[Name, int], int] = {}
@@ -36,10 +36,12 @@ def doubled(case: Case) -> Iterator[Found]:
         if record.name in twice and record.writer in case.writers and case.writers[record.writer].once:
             first_offset = first.setdefault((record.name, record.epoch), record.offset)
             if first_offset != record.offset:
-                yield Found(record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}")
+                yield Finding(
+                    record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}"
+                )
 
 
-def reordered(case: Case) -> Iterator[Found]:
+def reordered(case: Case) -> Iterator[Finding]:
     """A producer's records are stored in the order in which it sent them. A second copy of one does not count.
 
     Compaction may have removed the first copy. So there the rule is for producers that store a record once.
@@ -48,50 +50,50 @@ def reordered(case: Case) -> Iterator[Found]:
     newest: dict[str, KnownRecord] = {}
     for record in case.log:
         writer = case.writers.get(record.writer)
-        free = writer is not None and not (writer.ordered and (writer.once or not case.history.compacted))
-        if record.name in seen or free:
+        may_reorder = writer is not None and not (writer.ordered and (writer.once or not case.history.compacted))
+        if record.name in seen or may_reorder:
             continue
         seen.add(record.name)
         before = newest.get(record.writer)
         if before is not None and before.number > record.number:
-            yield Found(record.offset, f"{record} lies at offset {record.offset}, behind {before} at {before.offset}")
+            yield Finding(record.offset, f"{record} lies at offset {record.offset}, behind {before} at {before.offset}")
         else:
             newest[record.writer] = record
 
 
-def never_sent(case: Case) -> Iterator[Found]:
+def never_sent(case: Case) -> Iterator[Finding]:
     """Each record was sent, and to this topic."""
     for record in case.log:
         writer = case.writers.get(record.writer)
         if writer is None or not 0 <= record.number < len(writer.sent):
-            yield Found(record.offset, f"{record} at offset {record.offset} was never sent")
+            yield Finding(record.offset, f"{record} at offset {record.offset} was never sent")
         elif writer.sent[record.number] != case.history.topic:
-            yield Found(record.offset, f"{record} at offset {record.offset} was sent to {writer.sent[record.number]}")
+            yield Finding(record.offset, f"{record} at offset {record.offset} was sent to {writer.sent[record.number]}")
 
 
-def refused(case: Case) -> Iterator[Found]:
+def refused(case: Case) -> Iterator[Finding]:
     """A record whose producer was told that it is not stored is not stored."""
     for record in case.log:
         writer = case.writers.get(record.writer)
         if writer is not None and record.number in writer.refused:
-            yield Found(record.offset, f"{record} was refused, and lies at offset {record.offset}")
+            yield Finding(record.offset, f"{record} was refused, and lies at offset {record.offset}")
 
 
-def deleted_unasked(case: Case) -> Iterator[Found]:
+def deleted_unasked(case: Case) -> Iterator[Finding]:
     """No record is deleted without a request or a policy that deletes it."""
     start, trimmed = case.history.start, case.history.trimmed
     if start > trimmed and not case.history.retained:
-        yield Found(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
+        yield Finding(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
 
 
 def _acknowledged_text(record: KnownRecord) -> str:
-    return f"{record} was acknowledged at offset {record.offset}{when(record)}"
+    return f"{record} was acknowledged at offset {record.offset}{describe_time(record)}"
 
 
 # The rules for what readers, groups and observers saw: everything, once, in order, and never less than before.
 
 
-def skipped(case: Case) -> Iterator[Found]:
+def skipped(case: Case) -> Iterator[Finding]:
     """A reader gets every record between the first and the last that it got, in order."""
     offsets = case.lasting() if case.history.reads else []
     for run in case.history.reads:
@@ -99,43 +101,47 @@ def skipped(case: Case) -> Iterator[Found]:
             yield from _between(offsets, run, run.first - 1, run.records[0])
         for before, record in pairwise(run.records):
             if record.offset <= before.offset:
-                yield Found(
-                    record.offset, f"{run.reader} got offset {record.offset}{when(record)} after {before.offset}"
+                yield Finding(
+                    record.offset,
+                    f"{run.reader} got offset {record.offset}{describe_time(record)} after {before.offset}",
                 )
             elif record.offset > before.offset + 1:
                 yield from _between(offsets, run, before.offset, record)
 
 
-def _between(offsets: list[int], run: ReaderRun, before: int, record: KnownRecord) -> Iterator[Found]:
+def _between(offsets: list[int], run: ReaderRun, before: int, record: KnownRecord) -> Iterator[Finding]:
     missing = offsets[bisect_right(offsets, before) : bisect_left(offsets, record.offset)]
     if missing:
-        text = f"{run.reader} got offset {record.offset}{when(record)} after {before}; {some(missing)} between them"
-        yield Found(missing[0], text)
+        received = f"{run.reader} got offset {record.offset}{describe_time(record)} after {before}"
+        text = f"{received}; {describe_offsets(missing)} between them"
+        yield Finding(missing[0], text)
 
 
-def again(case: Case) -> Iterator[Found]:
+def again(case: Case) -> Iterator[Finding]:
     """A reader does not get what was deleted, or committed by its group, before it began."""
     for run in case.history.reads:
         if run.records and run.records[0].offset < run.after:
             first = run.records[0]
             text = (
-                f"{run.reader} began with offset {first.offset}{when(first)}; "
+                f"{run.reader} began with offset {first.offset}{describe_time(first)}; "
                 f"what lies before {run.after} was done with"
             )
-            yield Found(first.offset, text)
+            yield Finding(first.offset, text)
 
 
-def unseen(case: Case) -> Iterator[Found]:
+def unseen(case: Case) -> Iterator[Finding]:
     """A reader that had the time to read everything has got the last record."""
     offsets = case.lasting() if any(run.finished for run in case.history.reads) else []
     for run in case.history.reads:
         last = run.records[-1].offset if run.records else (run.first or 0) - 1
         missing = offsets[bisect_right(offsets, last) :] if run.finished else []
         if missing:
-            yield Found(missing[0], f"{run.reader} got nothing after offset {last}; {some(missing)} are there")
+            yield Finding(
+                missing[0], f"{run.reader} got nothing after offset {last}; {describe_offsets(missing)} are there"
+            )
 
 
-def changed(case: Case) -> Iterator[Found]:
+def changed(case: Case) -> Iterator[Finding]:
     """An offset always has the same record, for every reader."""
     known = {record.offset: record for record in case.log}
     acknowledged = (record for record in case.history.acknowledged if case.deleted(record.offset))
@@ -143,19 +149,21 @@ def changed(case: Case) -> Iterator[Found]:
         for record in {(record.offset, record.name): record for record in records}.values():
             found = known.get(record.offset)
             if found is not None and found.name != record.name:
-                text = f"{record} was {verb} at offset {record.offset}{when(record)}, where {found} lies"
-                yield Found(record.offset, text)
+                text = f"{record} was {verb} at offset {record.offset}{describe_time(record)}, where {found} lies"
+                yield Finding(record.offset, text)
 
 
-def gone(case: Case) -> Iterator[Found]:
+def gone(case: Case) -> Iterator[Finding]:
     """A record that a reader got is still there, unless its deletion was asked for or a newer one has its key."""
     kept = {record.offset for record in case.log}
     for record in {record.offset: record for record in case.history.seen()}.values():
         if record.offset not in kept and not case.replaceable(record):
-            yield Found(record.offset, f"{record} was read at offset {record.offset}{when(record)} and is gone")
+            yield Finding(
+                record.offset, f"{record} was read at offset {record.offset}{describe_time(record)} and is gone"
+            )
 
 
-def missed(case: Case) -> Iterator[Found]:
+def missed(case: Case) -> Iterator[Finding]:
     """A group has got every record before the offset that it committed,
     and retention deletes nothing that it still needs."""
     history = case.history
@@ -164,25 +172,28 @@ def missed(case: Case) -> Iterator[Found]:
         needs = group.committed >= 0 and not group.over and not group.late
         if needs and history.start > max(group.committed, group.asked, history.trimmed):
             text = f"group {group.name} has committed {group.committed}, and the log begins at offset {history.start}"
-            yield Found(group.committed, text)
+            yield Finding(group.committed, text)
         missing = [
             offset for offset in offsets if group.since <= offset < group.committed and offset not in group.offsets
         ]
         if missing:
-            yield Found(missing[0], f"group {group.name} has committed {group.committed} and never got {some(missing)}")
+            yield Finding(
+                missing[0],
+                f"group {group.name} has committed {group.committed} and never got {describe_offsets(missing)}",
+            )
 
 
-def went_back(case: Case) -> Iterator[Found]:
+def went_back(case: Case) -> Iterator[Finding]:
     """End offsets, high watermarks, log starts and committed offsets never go back."""
     for view in case.history.views:
-        for before, observation in pairwise(view.looks):
+        for before, observation in pairwise(view.observations):
             if observation.value < before.value:
                 times = (
                     ""
                     if observation.at is None or before.at is None
                     else f" ({before.at:.3f} s, {observation.at:.3f} s)"
                 )
-                yield Found(
+                yield Finding(
                     observation.value,
                     f"{view.observer} saw the {view.what} {before.value}, then {observation.value}{times}",
                 )
@@ -199,7 +210,7 @@ class Violation(NamedTuple):
     """The first offset that it is about, if it is about one."""
 
 
-RULES: dict[str, Callable[[Case], Iterator[Found]]] = {
+RULES: dict[str, Callable[[Case], Iterator[Finding]]] = {
     "lost": lost,
     "renumbered": renumbered,
     "doubled": doubled,
@@ -232,7 +243,7 @@ def judge(histories: Iterable[PartitionHistory], writers: Mapping[str, Writer]) 
 # records.
 
 
-class Found(NamedTuple):
+class Finding(NamedTuple):
     """A violation that a rule has found."""
 
     offset: int
@@ -245,7 +256,7 @@ class Case:
     def __init__(self, history: PartitionHistory, writers: Mapping[str, Writer]) -> None:
         self.history = history
         self.writers = writers
-        self.log = [*self._beginning(), *(history.stored or ())]
+        self.log = [*self._deleted_records(), *(history.stored or ())]
         """All known records by offset: the stored ones, preceded by those that a client saw before
         they were deleted."""
         self.offsets: dict[Name, list[int]] = {}
@@ -254,8 +265,8 @@ class Case:
             self.offsets.setdefault(record.name, []).append(record.offset)
         self._newest = self._last_of_each_key() if history.compacted else {}
 
-    def _beginning(self) -> list[KnownRecord]:
-        """The part that is not there any more, from what was read and acknowledged."""
+    def _deleted_records(self) -> list[KnownRecord]:
+        """The deleted prefix of the log, reconstructed from reads and acknowledgements."""
         gone = {record.offset: record for record in self.history.seen() if self.deleted(record.offset)}
         read = {record.name for record in gone.values() if self._is_stored_once(record)}
         for record in self.history.acknowledged:
@@ -292,19 +303,19 @@ class Case:
     def lasting(self) -> list[int]:
         """The offsets that no reader may pass over.
         Replicas compact at different times, and a reader may change between them."""
-        history, records = self.history, history_or_log(self)
+        history, records = self.history, _stored_or_known_records(self)
         if history.compacted:
             return [record.offset for record in records if not self.replaceable(record)]
         return [record.offset for record in records]
 
     def acknowledged(self) -> Iterator[KnownRecord]:
-        """The acknowledged records that must be there in the end, unless compaction took them."""
+        """The acknowledged records that must be there in the end, unless compaction has removed them."""
         for record in self.history.acknowledged:
             if not self.deleted(record.offset):
                 yield record
 
 
-def history_or_log(case: Case) -> Sequence[KnownRecord]:
+def _stored_or_known_records(case: Case) -> Sequence[KnownRecord]:
     """The stored records. For a topic that was never read back, the known records, provided that only the topic itself
     was ever deleted.
     """
@@ -314,11 +325,11 @@ def history_or_log(case: Case) -> Sequence[KnownRecord]:
     return [] if history.trimmed or history.retained else case.log
 
 
-def when(record: KnownRecord) -> str:
-    """The time of it, for people."""
+def describe_time(record: KnownRecord) -> str:
+    """The time at which a client saw the record, as a phrase for a message."""
     return "" if record.at is None else f" at {record.at:.3f} s"
 
 
-def some(offsets: Sequence[int]) -> str:
-    """Many offsets in a few words."""
+def describe_offsets(offsets: Sequence[int]) -> str:
+    """Summarize a sorted list of offsets for a message."""
     return f"{len(offsets)} records from offset {offsets[0]} to {offsets[-1]}"

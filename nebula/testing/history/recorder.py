@@ -1,7 +1,7 @@
 """Records what clients do and see, in the order of the calls, and makes the judge's evidence of it.
 
-Call each method when its docstring says. The recorder draws conclusions only from what was over before something else
-began, so a call that comes late makes it see less, and never makes it see a fault that is none. Threads may share it.
+Call each method at the time that its docstring names. The recorder draws conclusions only from operations that ended
+before another began. So a late call can hide a violation, but cannot cause a false one. Threads may share the recorder.
 """
 
 from __future__ import annotations
@@ -56,11 +56,11 @@ class History:
     def record(
         self, offset: int, name: tuple[str, int], key: bytes | None = None, tombstone: bool = False
     ) -> KnownRecord:
-        """A record that somebody got now. `name` is its writer's name and its number."""
+        """A record that a client has just received. `name` is its writer's name and its number."""
         return KnownRecord(offset, *name, key, tombstone, self.now and self.now())
 
     def observe(self, value: int) -> Observation:
-        """A number that somebody saw now."""
+        """An offset that a client has just observed."""
         return Observation(value, self.now and self.now())
 
 
@@ -72,6 +72,8 @@ class _Sent:
 
 
 class RecordedSender:
+    """Records the sends of one producer, and their outcomes."""
+
     def __init__(self, history: History, writer: Writer) -> None:
         self._history = history
         self._writer = writer
@@ -97,13 +99,16 @@ class RecordedSender:
             part.end = max(part.end, offset + 1)
 
     def refused(self, number: int) -> None:
-        """The record is surely not stored. Say nothing of a record whose fate is unknown, as after a timeout."""
+        """Record that a record is certainly not stored.
+
+        Do not call this if its outcome is unknown, as after a timeout.
+        """
         self._sent[number].topic.doubtful.pop((self._writer.name, number), None)
         self._writer.refused.add(number)
 
 
 @dataclass(slots=True)
-class _Part:
+class _RecordedPartition:
     """The recorded history of one partition."""
 
     acknowledged: list[KnownRecord] = field(default_factory=list)
@@ -128,11 +133,11 @@ class RecordedTopic:
         it set."""
         self.ended = False
         self.history = history
-        self.partitions: dict[int, _Part] = {}
+        self.partitions: dict[int, _RecordedPartition] = {}
         self.doubtful: dict[tuple[str, int], bytes] = {}
 
-    def part(self, partition: int) -> _Part:
-        return self.partitions.setdefault(partition, _Part())
+    def part(self, partition: int) -> _RecordedPartition:
+        return self.partitions.setdefault(partition, _RecordedPartition())
 
     def end(self) -> None:
         """Mark the topic as ended, before the cluster is asked to delete it. What clients see from now on does not
@@ -145,7 +150,7 @@ class RecordedTopic:
         part.trimmed = max(part.trimmed, offset)
 
     def trimmed(self, partition: int, start: int) -> None:
-        """The deletion was answered: the log begins at `start`."""
+        """Record that a deletion has succeeded, and the log begins at `start`."""
         part = self.part(partition)
         part.start = max(part.start, start)
 
@@ -174,16 +179,16 @@ class RecordedTopic:
         return PartitionHistory(
             self.name,
             partition,
-            part.stored,
-            part.acknowledged,
-            0 if part.stored is None else part.start,
-            part.trimmed,
-            self.retained,
-            self.compacted,
-            part.reads,
-            part.groups,
-            part.views,
-            frozenset(self.doubtful.values()),
+            stored=part.stored,
+            acknowledged=part.acknowledged,
+            start=0 if part.stored is None else part.start,
+            trimmed=part.trimmed,
+            retained=self.retained,
+            compacted=self.compacted,
+            reads=part.reads,
+            groups=part.groups,
+            views=part.views,
+            doubtful=frozenset(self.doubtful.values()),
         )
 
 
@@ -191,7 +196,9 @@ class RecordedReader:
     """A reader of one partition, from one position on.
     After a seek, or when it gets the partition again, make another one."""
 
-    def __init__(self, topic: RecordedTopic, part: _Part, run: ReaderRun, group: _Progress | None = None) -> None:
+    def __init__(
+        self, topic: RecordedTopic, part: _RecordedPartition, run: ReaderRun, group: _Progress | None = None
+    ) -> None:
         self._topic, self._run, self._group = topic, run, group
         self._records: list[KnownRecord] = []
         run.records = self._records
@@ -211,7 +218,7 @@ class RecordedReader:
 class RecordedObserver:
     """A client that queries a partition's start and end offsets, one request at a time."""
 
-    def __init__(self, topic: RecordedTopic, part: _Part, name: str) -> None:
+    def __init__(self, topic: RecordedTopic, part: _RecordedPartition, name: str) -> None:
         self._topic, self._part, self._name = topic, part, name
         self._views: dict[str, list[Observation]] = {}
 
@@ -276,7 +283,7 @@ class RecordedGroup:
         reads.asked = max(reads.asked, offset)
 
     def committed(self, member: str, partition: int, offset: int) -> None:
-        """A member's commit was answered."""
+        """Record that a member's commit has succeeded."""
         self._note(member, partition, offset)
 
     def reset(self, partition: int, offset: int) -> None:

@@ -1,4 +1,6 @@
-"""The rules for queues: each task is done in the end, none comes again after that, and no worker keeps one forever."""
+"""The rules for queues: each task is eventually accepted, none is delivered after that, and no worker holds one
+forever.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from nebula.testing.history.judge import Violation
 
-SHOWN = 5
+MAX_LISTED_KEYS = 5
 
 
 class RecordedTasks:
@@ -15,13 +17,13 @@ class RecordedTasks:
 
     def __init__(self) -> None:
         self.tries = Counter[bytes]()
-        """How often each was given to a worker."""
+        """The number of deliveries of each task."""
         self._sent: set[bytes] = set()
         """Tasks whose writers are waiting for an acknowledgement."""
         self._stored: set[bytes] = set()
         self._done: set[bytes] = set()
-        self._doubtful: set[bytes] = set()
-        self._again: set[bytes] = set()
+        self._unconfirmed: set[bytes] = set()
+        self._redelivered: set[bytes] = set()
 
     # ── what writers know ───────────────────────────────────────────────────────────────────────────────────────────
 
@@ -41,26 +43,26 @@ class RecordedTasks:
     # ── what workers know ───────────────────────────────────────────────────────────────────────────────────────────
 
     def given(self, tasks: Sequence[bytes], last: bool = False) -> None:
-        """A worker got these. `last`: all other workers have ended, so it must get nothing that was accepted before."""
+        """Record a delivery. With `last`, all other workers have ended, so no accepted task may be among these."""
         self.tries.update(tasks)
         if last:
-            self._again.update(self._done.intersection(tasks))
+            self._redelivered.update(self._done.intersection(tasks))
 
     def accepted(self, tasks: Iterable[bytes]) -> None:
         """Record that a worker's acceptance of these tasks was confirmed."""
         self._done.update(tasks)
 
     def unanswered(self, tasks: Iterable[bytes]) -> None:
-        """A worker wanted to accept these, and nobody knows whether that counts. They may come again."""
-        self._doubtful.update(tasks)
+        """Record that the acceptance of these tasks was not confirmed. They may be delivered again."""
+        self._unconfirmed.update(tasks)
 
     @property
     def open(self) -> bool:
         """Whether any tasks remain, or may remain once pending writes are acknowledged."""
-        return bool(self._sent or self._left())
+        return bool(self._sent or self._unfinished())
 
-    def _left(self) -> set[bytes]:
-        return self._stored - self._done - self._doubtful
+    def _unfinished(self) -> set[bytes]:
+        return self._stored - self._done - self._unconfirmed
 
     # ── the rules ───────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -68,25 +70,33 @@ class RecordedTasks:
         """Return the violations, after a final worker has drained the queue. `lags` has the number of unsettled records
         per partition.
         """
-        left, again = sorted(self._left()), sorted(self._again)
-        found = [
+        unfinished, redelivered = sorted(self._unfinished()), sorted(self._redelivered)
+        violations = [
             Violation(
                 "held for ever", "queue", f"partition {number} has a lag of {lag}, and no worker gets these records"
             )
             for number, lag in lags.items()
             if lag
         ]
-        if left:
-            found.append(Violation("left undone", "queue", f"{_some(left)} were stored, and nobody accepted them"))
-        if again:
-            found.append(Violation("done again", "queue", f"{_some(again)} were accepted, and come again"))
-        return found
+        if unfinished:
+            violations.append(
+                Violation(
+                    "left undone", "queue", f"{_describe_tasks(unfinished)} were stored, and nobody accepted them"
+                )
+            )
+        if redelivered:
+            violations.append(
+                Violation("done again", "queue", f"{_describe_tasks(redelivered)} were accepted, and come again")
+            )
+        return violations
 
 
-def _some(tasks: Sequence[bytes]) -> str:
+def _describe_tasks(tasks: Sequence[bytes]) -> str:
     return f"{len(tasks)} tasks ({list_first_keys(tasks)})"
 
 
 def list_first_keys(keys: Sequence[bytes]) -> str:
     """The first few record keys as text, with an ellipsis if there are more."""
-    return ", ".join(key.decode(errors="replace") for key in keys[:SHOWN]) + " …" * (len(keys) > SHOWN)
+    return ", ".join(key.decode(errors="replace") for key in keys[:MAX_LISTED_KEYS]) + " …" * (
+        len(keys) > MAX_LISTED_KEYS
+    )

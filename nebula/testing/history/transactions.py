@@ -1,5 +1,4 @@
-"""The rules for transactions: each ends, and then a committed one is there as a whole,
-and an aborted one not at all."""
+"""The rules for transactions: each one ends, a committed one is completely visible, and an aborted one is invisible."""
 
 from __future__ import annotations
 
@@ -12,17 +11,19 @@ OUTCOMES = {True: "committed", False: "not committed", None: "perhaps committed"
 
 
 class RecordedTransactions:
-    """The transactions of some producers, as these know them. Each has a name, which all of its records carry.
-    Threads may share it."""
+    """The transactions of some producers, with the outcomes that the producers know.
+
+    Each transaction has a name, which all of its records carry. Threads may share this object.
+    """
 
     def __init__(self) -> None:
         self.outcomes: dict[bytes, bool | None] = {}
         """Whether each transaction committed; None if its producer never learned the outcome."""
-        self._offsets: dict[bytes, Counter[int]] = {}
+        self._record_counts: dict[bytes, Counter[int]] = {}
 
     def begins(self, name: bytes, partitions: Iterable[int]) -> None:
         """Register a transaction and the partition of each of its records, before the first one is sent."""
-        self._offsets[name] = Counter(partitions)
+        self._record_counts[name] = Counter(partitions)
         self.outcomes[name] = False
 
     def commits(self, name: bytes) -> None:
@@ -30,7 +31,7 @@ class RecordedTransactions:
         self.outcomes[name] = None
 
     def ended(self, name: bytes, committed: bool) -> None:
-        """The producer knows what has become of it."""
+        """Record the outcome that the producer has learned."""
         self.outcomes[name] = committed
 
     def judge(
@@ -51,11 +52,11 @@ class RecordedTransactions:
         ]
         nothing = Counter[int]()
         for name, outcome in self.outcomes.items():
-            whole, part = self._offsets[name], stored_counts.pop(name, nothing)
-            if part not in {True: [whole], False: [nothing], None: [whole, nothing]}[outcome]:
-                records = f"{part.total()} of {whole.total()} records are there"
+            expected, visible = self._record_counts[name], stored_counts.pop(name, nothing)
+            if visible not in {True: [expected], False: [nothing], None: [expected, nothing]}[outcome]:
+                records = f"{visible.total()} of {expected.total()} records are there"
                 problems.append(
-                    f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(part)} of {dict(whole)}"
+                    f"{name.decode()} was {OUTCOMES[outcome]}, and {records}: {dict(visible)} of {dict(expected)}"
                 )
         problems += [f"{name.decode(errors='replace')} is no transaction, and has records" for name in stored_counts]
         torn = [Violation("torn", "transactions", what) for what in problems]

@@ -1,4 +1,4 @@
-"""Records that say who wrote them: the value of each has its writer's name and its number, and padding."""
+"""The values of a history's records. Each consists of its writer's name, its number, and padding."""
 
 from __future__ import annotations
 

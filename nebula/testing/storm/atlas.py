@@ -25,13 +25,13 @@ class Atlas:
         """`most` nodes may have a fault at the same time."""
         self._nodes = tuple(nodes)
         self._max_faults = most
-        self._taken: set[str] = set()
-        self._alone = False
-        """The node that is taken is about to lose something, and no other may be taken."""
+        self._faulty: set[str] = set()
+        self._is_losing_data = False
+        """Whether the chosen node is about to lose data, so that no other may be chosen."""
         self._exclusive: set[str] = set()
         """The nodes of a partial failure or a link outage."""
-        self._weak = ""
-        """The node whose disk has lost something that it does not have again yet."""
+        self._recovering = ""
+        """The node that has lost data, and has not recovered it yet."""
         self._calm_since = time.monotonic()
         self._lock = Lock()
 
@@ -51,53 +51,53 @@ class Atlas:
         back. `wanted`: only these nodes may be chosen.
         """
         with self._lock:
-            free = sorted(set(wanted or self._nodes) - self._taken)
-            all_of_them = count >= len(self._nodes)
-            if self._alone or ((alone or loses or all_of_them) and self._taken) or (loses and self._weak):
+            free = sorted(set(wanted or self._nodes) - self._faulty)
+            takes_all = count >= len(self._nodes)
+            if self._is_losing_data or ((alone or loses or takes_all) and self._faulty) or (loses and self._recovering):
                 return ()
-            if self._exclusive or (exclusive and (self._taken or self._weak)):
+            if self._exclusive or (exclusive and (self._faulty or self._recovering)):
                 return ()
-            if not all_of_them and (len(self._taken) + count > self._max_faults or len(free) < count):
+            if not takes_all and (len(self._faulty) + count > self._max_faults or len(free) < count):
                 return ()
-            chosen = tuple(free if all_of_them else rng.sample(free, count))
-            self._taken |= set(chosen)
-            self._alone = loses
+            chosen = tuple(free if takes_all else rng.sample(free, count))
+            self._faulty |= set(chosen)
+            self._is_losing_data = loses
             self._exclusive = set(chosen if exclusive else ())
-            self._weak = chosen[0] if loses else self._weak
+            self._recovering = chosen[0] if loses else self._recovering
             return chosen
 
     def take_this(self, name: str) -> bool:
-        """Take a node to look after it. False if it has a fault."""
+        """Reserve a specific node, for example to restart it. Return False if it has a fault."""
         with self._lock:
-            if name in self._taken:
+            if name in self._faulty:
                 return False
-            self._taken.add(name)
+            self._faulty.add(name)
             return True
 
     def lost(self) -> None:
-        """The disk has lost its records, so other nodes may have faults again."""
+        """Record that the data loss has happened, so that other nodes may have faults again."""
         with self._lock:
-            self._alone = False
+            self._is_losing_data = False
 
     def whole(self, name: str) -> None:
-        """A node that had lost records has them all again."""
+        """Record that a node has recovered the records that it had lost."""
         with self._lock:
-            self._weak = "" if self._weak == name else self._weak
+            self._recovering = "" if self._recovering == name else self._recovering
 
     def give(self, names: Sequence[str]) -> None:
         """Record that these nodes no longer have a fault."""
         with self._lock:
-            self._taken -= set(names)
+            self._faulty -= set(names)
             self._exclusive -= set(names)
-            self._alone = False
+            self._is_losing_data = False
             self._calm_since = time.monotonic()
 
     def has(self, name: str) -> bool:
         """Whether this node has a fault."""
         with self._lock:
-            return name in self._taken
+            return name in self._faulty
 
     def calm_since(self, when: float) -> bool:
         """Whether no node has had a fault since `when`, in seconds of `time.monotonic`."""
         with self._lock:
-            return not self._taken and not self._weak and self._calm_since <= when
+            return not self._faulty and not self._recovering and self._calm_since <= when

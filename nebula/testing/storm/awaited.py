@@ -1,6 +1,6 @@
-"""Runs coroutines on a thread that may block: what they await is done when it is awaited.
+"""Runs coroutines on a thread that may block. Each awaited call completes synchronously.
 
-So the operations of a storm, which have threads, can be the same as those of simulated clusters, which have a reactor.
+This lets a storm, which uses threads, share its operations with the simulator, which uses a reactor.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ class AwaitedClient:
     def __init__(self, client: NebulaClient | Records, timeout: float | None = None) -> None:
         """`timeout` limits each call, in seconds. With None, the call's own timeout or the client's default applies."""
         self._client = client
-        self._limit = {} if timeout is None else {"timeout": timeout}
+        self._timeout_argument = {} if timeout is None else {"timeout": timeout}
 
     def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
         method = getattr(self._client, name)
 
-        async def call(*arguments: Any, **named: Any) -> Any:
-            return method(*arguments, **self._limit, **named)
+        async def call(*arguments: Any, **keywords: Any) -> Any:
+            return method(*arguments, **self._timeout_argument, **keywords)
 
         return call
 
 
-def finished(program: Coroutine[Any, Any, T]) -> T:
+def finished(coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end, and return its result."""
     try:
-        program.send(None)
-    except StopIteration as over:
-        return over.value
-    program.close()
-    raise RuntimeError(f"{program} waits for something that only a reactor can bring")
+        coroutine.send(None)
+    except StopIteration as stop:
+        return stop.value
+    coroutine.close()
+    raise RuntimeError(f"{coroutine} waits for something that only a reactor can bring")

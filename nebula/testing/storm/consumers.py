@@ -11,7 +11,7 @@ MAX_POLL_RECORDS = 500
 """How many records one `poll` returns at most."""
 
 
-class Got(NamedTuple):
+class ConsumedRecord(NamedTuple):
     """One record as a consumer returned it."""
 
     partition: int
@@ -23,7 +23,7 @@ class Got(NamedTuple):
 class StormConsumer(Protocol):
     """One client, used by one thread."""
 
-    def poll(self, seconds: float) -> list[Got]:
+    def poll(self, seconds: float) -> list[ConsumedRecord]:
         """The records that arrive within `seconds`."""
 
     def close(self) -> None:
@@ -52,12 +52,19 @@ class LibrdkafkaConsumer:
         else:
             self._consumer.assign([TopicPartition(topic, partition, 0)])
 
-    def poll(self, seconds: float) -> list[Got]:
+    def poll(self, seconds: float) -> list[ConsumedRecord]:
         # One by one, as most programs do it.
-        found: list[Any] = []
-        while len(found) < MAX_POLL_RECORDS and (message := self._consumer.poll(0 if found else seconds)) is not None:
-            found.append(message)
-        return [Got(m.partition(), m.offset(), m.key(), m.value()) for m in found if m.error() is None]
+        messages: list[Any] = []
+        while (
+            len(messages) < MAX_POLL_RECORDS
+            and (message := self._consumer.poll(0 if messages else seconds)) is not None
+        ):
+            messages.append(message)
+        return [
+            ConsumedRecord(each.partition(), each.offset(), each.key(), each.value())
+            for each in messages
+            if each.error() is None
+        ]
 
     def close(self) -> None:
         self._consumer.close()
@@ -80,9 +87,13 @@ class KafkaPythonConsumer:
             self._consumer.assign([TopicPartition(topic, partition)])
             self._consumer.seek_to_beginning()
 
-    def poll(self, seconds: float) -> list[Got]:
-        found = self._consumer.poll(timeout_ms=int(seconds * 1000), max_records=MAX_POLL_RECORDS)
-        return [Got(m.partition, m.offset, m.key, m.value) for each in found.values() for m in each]
+    def poll(self, seconds: float) -> list[ConsumedRecord]:
+        by_partition = self._consumer.poll(timeout_ms=int(seconds * 1000), max_records=MAX_POLL_RECORDS)
+        return [
+            ConsumedRecord(message.partition, message.offset, message.key, message.value)
+            for messages in by_partition.values()
+            for message in messages
+        ]
 
     def close(self) -> None:
         self._consumer.close()
@@ -95,11 +106,14 @@ class NebulaConsumer:
         from nebula.client import NebulaClient
 
         self._client = NebulaClient.at(bootstrap, metadata_max_age=5.0)
-        given: Any = {} if group is None else {"protocol": protocol}
-        self._records: Any = self._client.consume(topic, partition, group=group, reset="earliest", **given)
+        options: Any = {} if group is None else {"protocol": protocol}
+        self._records: Any = self._client.consume(topic, partition, group=group, reset="earliest", **options)
 
-    def poll(self, seconds: float) -> list[Got]:
-        return [Got(m.partition, m.offset, m.key, m.value or b"") for m in self._records.poll(seconds)]
+    def poll(self, seconds: float) -> list[ConsumedRecord]:
+        return [
+            ConsumedRecord(message.partition, message.offset, message.key, message.value or b"")
+            for message in self._records.poll(seconds)
+        ]
 
     def close(self) -> None:
         try:

@@ -19,14 +19,14 @@ from nebula.testing.history.judge import Violation
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.processes import ClusterFailed, eventually
 from nebula.testing.storm.producers import DELIVERY_S
-from nebula.testing.storm.queue_users import TaskWriting
+from nebula.testing.storm.queue_users import TaskWriterThread
 from nebula.testing.storm.transactors import (
     CALM_S,
     PATIENCE_S,
     PAUSE_S,
     TIMEOUT_S,
-    ChangesMind,
-    insist,
+    AbortTransaction,
+    call_with_retries,
     librdkafka_producer,
 )
 from nebula.testing.storm.world import StormContext
@@ -41,7 +41,7 @@ It allows for a transaction and a session that have to expire."""
 log = logging.getLogger(__name__)
 
 
-class Copying(Thread):
+class CopyThread(Thread):
     """One copy, with new clients after each error. Its name is its transactional ID, its group and its target topic."""
 
     def __init__(self, kind: str, bootstrap: str, rng: Random) -> None:
@@ -74,13 +74,13 @@ class Copying(Thread):
             records = client.consume(SOURCE, group=self.name)
             while not self.stop.wait(POLL_S):
                 if batch := records.poll(POLL_S, max_records=MAX_BATCH_RECORDS):
-                    with suppress(ChangesMind):
+                    with suppress(AbortTransaction):
                         with client.transaction(records):
                             for record in batch:
                                 client.publish_later(self.name, record.key, b"", partition=record.partition)
                             if self._rng.random() < ABORTED_SHARE:
                                 client.flush()
-                                raise ChangesMind
+                                raise AbortTransaction
                         self.commits += 1
         finally:
             client.close(1.0)
@@ -111,12 +111,14 @@ class Copying(Thread):
                     producer.produce(self.name, b"", record.key(), record.partition())
                 ends = {record.partition(): record.offset() + 1 for record in batch}
                 offsets = [TopicPartition(SOURCE, partition, end) for partition, end in ends.items()]
-                insist(partial(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata()))
+                call_with_retries(
+                    partial(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata())
+                )
                 if self._rng.random() < ABORTED_SHARE:
                     producer.flush(TIMEOUT_S)
-                    insist(producer.abort_transaction)
+                    call_with_retries(producer.abort_transaction)
                 else:
-                    insist(producer.commit_transaction)
+                    call_with_retries(producer.commit_transaction)
                     self.commits += 1
                     batch = []
 
@@ -125,8 +127,8 @@ class StormCopies:
     """A topic that is written throughout a storm, and a copy of it by each library."""
 
     def __init__(self, kinds: Sequence[str], bootstrap: str, rng: Callable[[str], Random]) -> None:
-        self._writer = TaskWriting(bootstrap, SOURCE, RecordedTasks(), rng(SOURCE))
-        self._copies = [Copying(kind, bootstrap, rng(f"{kind} copy")) for kind in kinds]
+        self._writer = TaskWriterThread(bootstrap, SOURCE, RecordedTasks(), rng(SOURCE))
+        self._copies = [CopyThread(kind, bootstrap, rng(f"{kind} copy")) for kind in kinds]
 
     def begin(self, world: StormContext) -> None:
         """Create the topics, and copy from now on."""
@@ -148,17 +150,17 @@ class StormCopies:
             for partition in range(PARTITIONS)
         }
         with ThreadPoolExecutor() as pool:
-            results = list(pool.map(partial(_commits, world, ends), self._copies))
+            results = list(pool.map(partial(_wait_for_commits, world, ends), self._copies))
         stalled = [copy for copy, commits in zip(self._copies, results, strict=True) if not commits]
         for copy in self._copies:
             copy.stop.set()
-        found = [
+        violations = [
             Violation(
                 "copy stalled", each.name, f"for {RESUME_S:g} s, after {each.commits} commits; last error: {each.error}"
             )
             for each in stalled
         ]
-        source = _keys(world, SOURCE)
+        source = _read_keys(world, SOURCE)
         for copy in self._copies:
             if copy not in stalled:
                 copy.join(PATIENCE_S)
@@ -167,11 +169,11 @@ class StormCopies:
                     lambda: not world.client.open_transactions(copy.name),
                     CALM_S,
                 )
-                found += judge_copy(copy.name, source, _keys(world, copy.name))
-        return found
+                violations += judge_copy(copy.name, source, _read_keys(world, copy.name))
+        return violations
 
 
-def _commits(world: StormContext, ends: dict[int, int], copy: Copying) -> bool:
+def _wait_for_commits(world: StormContext, ends: dict[int, int], copy: CopyThread) -> bool:
     """Wait until a copy has committed these offsets. False if it has not within `RESUME_S`."""
     began = time.monotonic()
 
@@ -186,6 +188,6 @@ def _commits(world: StormContext, ends: dict[int, int], copy: Copying) -> bool:
     return True
 
 
-def _keys(world: StormContext, topic: str) -> list[bytes]:
+def _read_keys(world: StormContext, topic: str) -> list[bytes]:
     with world.client.consume(topic, until_end=True, timeout=CALM_S) as records:
         return [record.key or b"" for record in records]

@@ -18,13 +18,13 @@ ETHER_TYPE, DESTINATION = slice(12, 14), slice(30, 34)
 IPV4 = b"\x08\x00"
 MAX_FRAME_BYTES = 1 << 17
 MAX_WAITING_FRAMES = 2000
-"""More are lost, as in a router's queue."""
+"""The maximum number of delayed frames. Further ones are dropped, as in a router's queue."""
 
 
 @contextmanager
 def forwarded_late(name: str, addresses: Mapping[str, str], seconds: float) -> Iterator[None]:
     """Forward the frames between a node and the others after `seconds`.
-    `addresses` has each node's, by its name and that of its port."""
+    `addresses` maps each node's name, which is also its bridge port's, to its IP address."""
     stop = Event()
     with ExitStack() as stack:
         ports = {each: stack.enter_context(_open_port(each)) for each in addresses}

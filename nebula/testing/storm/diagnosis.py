@@ -34,10 +34,13 @@ ROUND_S = 10.0
 """The timeout of each call of the probe."""
 LIMIT_S = 45.0
 """Clients make progress, and `doctor` names a fault, within this time."""
-NOTICED_S = 15.0
+DETECTION_S = 15.0
 """`doctor` knows of a failure that has lasted for this long."""
-UNSEEN_S = 5.0
-"""When `doctor` calls a node safe to stop, it may miss a link that failed three seconds before it ended."""
+MIN_WATCH_S = 5.0
+"""The minimum time for which `doctor` is watched.
+
+When it calls a node safe to stop, it may miss a link that failed in the three seconds before.
+"""
 
 
 class Symptoms(NamedTuple):
@@ -92,11 +95,11 @@ class ClientProbe(Thread):
         finally:
             client.close(timeout=1.0)
 
-    def succeeds_after(self, moment: float, seconds: float = LIMIT_S) -> bool:
-        """Wait for a successful round that began after `moment`, for at most `seconds` from then."""
-        while self.began_at < moment and time.monotonic() < moment + seconds:
+    def succeeds_after(self, start: float, seconds: float = LIMIT_S) -> bool:
+        """Wait for a successful round that began after `start`, for at most `seconds` from then."""
+        while self.began_at < start and time.monotonic() < start + seconds:
             time.sleep(0.05)
-        return self.began_at >= moment
+        return self.began_at >= start
 
 
 class Diagnosis:
@@ -136,11 +139,11 @@ class Diagnosis:
         waiting = {"clients make progress"}
         waiting |= {"doctor names the fault"} if self._symptoms.words else set()
         waiting |= {"/readyz fails"} if self._symptoms.unready else set()
-        asked, ended, findings = self._began, self._began, list[dict[str, Any]]()
-        while (waiting or ended < self._began + UNSEEN_S) and asked < self._began + LIMIT_S:
-            asked, findings, ended = time.monotonic(), self._doctor(), time.monotonic()
-            failing_s = asked - max(self._probe.ended_at, self._began)
-            if findings and _reports_healthy(findings[0]) and failing_s > NOTICED_S:
+        started_at, ended_at, findings = self._began, self._began, list[dict[str, Any]]()
+        while (waiting or ended_at < self._began + MIN_WATCH_S) and started_at < self._began + LIMIT_S:
+            started_at, findings, ended_at = time.monotonic(), self._doctor(), time.monotonic()
+            failing_s = started_at - max(self._probe.ended_at, self._began)
+            if findings and _reports_healthy(findings[0]) and failing_s > DETECTION_S:
                 self._violation(
                     "false health",
                     f"{findings[0]['text']} Clients had failed for {failing_s:.0f} s: {self._probe.error}",
@@ -148,7 +151,7 @@ class Diagnosis:
             self._note(waiting, "clients make progress", self._probe.began_at >= self._began)
             self._note(waiting, "doctor names the fault", self._finding_that_names_fault(findings))
             # A hung node does not respond to `/readyz`, and that wait must not count towards the time of `doctor`.
-            is_due = "doctor names the fault" not in waiting or asked > self._began + NOTICED_S
+            is_due = "doctor names the fault" not in waiting or started_at > self._began + DETECTION_S
             if is_due and "/readyz fails" in waiting:
                 self._note(waiting, "/readyz fails", self._unready())
         if "doctor names the fault" in waiting:
@@ -158,11 +161,11 @@ class Diagnosis:
             self._violation("not diagnosed", f"/readyz of {self._names[0]} succeeds")
         return findings
 
-    def _note(self, waiting: set[str], what: str, seen: bool | str) -> None:
+    def _note(self, waiting: set[str], what: str, observed: bool | str) -> None:
         """If an awaited observation has been made, note its time and stop waiting for it."""
-        if seen and what in waiting:
+        if observed and what in waiting:
             waiting.remove(what)
-            detail = "" if seen is True else f": {seen}"
+            detail = "" if observed is True else f": {observed}"
             self._world.timeline.note(f"   within {time.monotonic() - self._began:.1f} s, {what}{detail}")
 
     def _doctor(self) -> list[dict[str, Any]]:
@@ -171,18 +174,18 @@ class Diagnosis:
         program = [sys.executable, "-c", "from nebula.cli.main import main; main()"]
         environ = {name: value for name, value in os.environ.items() if not name.startswith("NEBULA_")}
         try:
-            done = subprocess.run(
+            result = subprocess.run(
                 [*program, "doctor", "-o", "json", "-b", cluster.bootstrap],
                 capture_output=True,
                 text=True,
                 env=environ | {"XDG_CONFIG_HOME": cluster.directory},
                 timeout=OPERATION_TIMEOUT_S,
             )
-            return list(json.loads(done.stdout))
+            return list(json.loads(result.stdout))
         except subprocess.TimeoutExpired:
             self._world.timeline.note(f"   doctor has not ended within {OPERATION_TIMEOUT_S:g} s")
         except ValueError:
-            self._world.timeline.note(f"   doctor has failed: {' '.join(done.stderr.split())[-500:]}")
+            self._world.timeline.note(f"   doctor has failed: {' '.join(result.stderr.split())[-500:]}")
         return []
 
     def _finding_that_names_fault(self, findings: Sequence[dict[str, Any]]) -> str:

@@ -19,9 +19,9 @@ from nebula.testing.storm.world import READY_S, StormContext
 
 FAILED = 5
 """The exit code of a node whose disk has failed (NEB-1301)."""
-ENDS_S = 30.0
+EXIT_TIMEOUT_S = 30.0
 """A node whose disk fails ends within this time, if it has anything to write."""
-FLIPS = 3
+CORRUPTED_PARTITIONS = 3
 """The number of partitions in which a byte is changed."""
 
 
@@ -53,7 +53,7 @@ def failing_sync(world: StormContext, names: Sequence[str], _rng: Random) -> Ite
         world.cluster.tampering[name].order(fail=True)
     yield
     for name in names:
-        _ends(world, name)
+        _wait_for_exit(world, name)
         world.cluster.tampering[name].order(fail=False)
         if name in world.cluster.images:
             world.cluster.images[name].cut_power()
@@ -68,16 +68,18 @@ def dead_disk(world: StormContext, names: Sequence[str], _rng: Random) -> Iterat
         world.cluster.images[name].cut_power()
     yield
     for name in names:
-        _ends(world, name)
+        _wait_for_exit(world, name)
         world.cluster.images[name].remount()
         world.cluster.spawn(name)
 
 
-def _ends(world: StormContext, name: str) -> None:
+def _wait_for_exit(world: StormContext, name: str) -> None:
     """Wait for the end of a node whose disk has failed. It need not notice as long as it has nothing to write."""
     process = world.cluster.processes[name]
     try:
-        code = eventually(f"{name} ended", lambda: process.poll() is not None and (process.returncode,), ENDS_S)[0]
+        code = eventually(
+            f"{name} ended", lambda: process.poll() is not None and (process.returncode,), EXIT_TIMEOUT_S
+        )[0]
     except ClusterFailed:
         world.timeline.note(f"   {name} has not noticed that its disk fails, so it is killed")
         world.cluster.kill(name)
@@ -104,7 +106,7 @@ def wipe(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[No
     """Replace a node's disk by an empty one."""
     with opened(world, names) as name:
         world.cluster.wipe(name)
-        shutil.rmtree(_copy(world, name), ignore_errors=True)
+        shutil.rmtree(_copy_path(world, name), ignore_errors=True)
     yield
     world.cluster.spawn(name)
 
@@ -113,7 +115,7 @@ def wipe(world: StormContext, names: Sequence[str], _rng: Random) -> Iterator[No
 def rollback(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
     """Restore a node's disk from a copy that was made some time ago. The first time only the copy is made."""
     with opened(world, names) as name:
-        data, copy = world.cluster.data_dir(name), _copy(world, name)
+        data, copy = world.cluster.data_dir(name), _copy_path(world, name)
         if os.path.exists(copy):
             world.timeline.note(f"   the files of {name} are rolled back to an earlier copy")
             world.cluster.wipe(name)
@@ -127,7 +129,7 @@ def rollback(world: StormContext, names: Sequence[str], rng: Random) -> Iterator
 
 @contextmanager
 def truncate(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
-    """Cut a file of a log somewhere."""
+    """Truncate a segment at a random position."""
     with opened(world, names) as name:
         for files in _choose_partitions(world, name, rng, 1):
             path = files.path(rng.choice(files.bases))
@@ -154,9 +156,9 @@ def rot(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None
     """Change some bytes of records while the node runs. It has to notice by itself, and to repair them."""
     (name,) = names
     world.wait_for_other_nodes(name)
-    chosen = _choose_partitions(world, name, rng, FLIPS)
+    chosen = _choose_partitions(world, name, rng, CORRUPTED_PARTITIONS)
     for files in chosen:
-        _flip(world, files, rng)
+        _corrupt_batch(world, files, rng)
     world.atlas.lost()
     yield
 
@@ -165,13 +167,13 @@ def rot(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None
         if process.poll() == FAILED:  # it cannot continue without its copy of the controller
             world.timeline.note(f"   {name} exited because of the corruption, and is restarted")
             world.cluster.spawn(name)
-        return _is_whole(files.directory)
+        return _is_intact(files.directory)
 
     for files in chosen:
         eventually(f"{files.name} of {name} is repaired", lambda: repaired(files), READY_S)
 
 
-def _flip(world: StormContext, files: PartitionFiles, rng: Random) -> None:
+def _corrupt_batch(world: StormContext, files: PartitionFiles, rng: Random) -> None:
     batches = [batch for _file, batch in files.batches(check=False)]
     batch = rng.choice(batches)
     base = max(base for base in files.bases if base <= batch.before)
@@ -188,7 +190,7 @@ def flip_bit(world: StormContext, path: str, at: int, rng: Random) -> None:
         file.write(bytes([byte ^ 1 << rng.randrange(8)]))
 
 
-def _is_whole(directory: str) -> bool:
+def _is_intact(directory: str) -> bool:
     """Whether all records are intact. Also true if the partition has been deleted or moved away."""
     try:
         files = PartitionFiles.open(directory)
@@ -207,7 +209,7 @@ def _choose_partitions(world: StormContext, name: str, rng: Random, max_count: i
 
 @contextmanager
 def opened(world: StormContext, names: Sequence[str]) -> Iterator[str]:
-    """End a node, and wait until the others have all records. Then its disk may lose them."""
+    """Kill a node, and wait until the others have all records, so that the block may damage its files."""
     (name,) = names
     world.stop_node(name, signal.SIGKILL)
     try:
@@ -229,5 +231,5 @@ def _sync_tree(root: str) -> None:
             os.close(fd)
 
 
-def _copy(world: StormContext, name: str) -> str:
+def _copy_path(world: StormContext, name: str) -> str:
     return os.path.join(world.cluster.directory, f"copy_{name}")

@@ -23,9 +23,9 @@ from nebula.testing.storm.shelter import Privileges
 from nebula.testing.storm.tampering import has_compiler
 from nebula.testing.storm.world import READY_S, StormContext
 
-Break = Callable[[StormContext, Sequence[str], Random], AbstractContextManager[object]]
-ALL = 1000
-"""More nodes than a cluster has: all of them."""
+FaultContext = Callable[[StormContext, Sequence[str], Random], AbstractContextManager[object]]
+ALL_NODES = 1000
+"""A node count that stands for all nodes."""
 PARTIAL = "partial"
 """The name for all partial failures."""
 LINK_OUTAGE = "link-outage"
@@ -36,7 +36,7 @@ UNREACHABLE = r"network|reach|link|connect|respond|contact|cut off"
 class Fault(NamedTuple):
     """One kind of fault."""
 
-    play: Break
+    play: FaultContext
     nodes: int = 1
     """How many nodes it takes. 0 for a fault of the tier's object store."""
     loses: bool = False
@@ -123,7 +123,7 @@ def freeze_store(world: StormContext, _names: Sequence[str], _rng: Random) -> It
     world.cluster.store.thaw()
 
 
-def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]]) -> Break:
+def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]]) -> FaultContext:
     @contextmanager
     def cut(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
         dropped = world.cluster.cut(choose(world, names, rng))
@@ -133,19 +133,19 @@ def _cut(choose: Callable[[StormContext, Sequence[str], Random], Sequence[Way]])
     return cut
 
 
-def _from_all(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
+def _isolating_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
     """The links between a node and the others, in both directions. In half of the cases clients still reach it."""
     others = [name for name in world.cluster.names if name not in names] + [CLIENTS] * rng.choice((0, 1))
     return [*product(names, others), *product(others, names)]
 
 
-def _one_way(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
+def _one_way_links(world: StormContext, names: Sequence[str], rng: Random) -> Sequence[Way]:
     """The links from a node to the others, or from them to it."""
     others = [name for name in world.cluster.names if name not in names]
     return list(product(names, others) if rng.random() < 0.5 else product(others, names))
 
 
-def _pair(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[Way]:
+def _pair_links(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[Way]:
     """The links between two nodes. Both still reach all others."""
     first, second = names
     return [(first, second), (second, first)]
@@ -153,13 +153,13 @@ def _pair(_world: StormContext, names: Sequence[str], _rng: Random) -> Sequence[
 
 FAULTS: dict[str, Fault] = {
     "kill": Fault(kill),
-    "kill-all": Fault(kill, ALL, longest_s=1.0),
+    "kill-all": Fault(kill, ALL_NODES, longest_s=1.0),
     "freeze": Fault(freeze),
     "kill-store": Fault(kill_store, 0),
     "freeze-store": Fault(freeze_store, 0),
-    "cut": Fault(_cut(_from_all), network=True),
-    "cut-one-way": Fault(_cut(_one_way), network=True),
-    "cut-pair": Fault(_cut(_pair), 2, network=True),
+    "cut": Fault(_cut(_isolating_links), network=True),
+    "cut-one-way": Fault(_cut(_one_way_links), network=True),
+    "cut-pair": Fault(_cut(_pair_links), 2, network=True),
     LINK_OUTAGE: Fault(
         link_outages.outage, 2, shortest_s=3.0, longest_s=10.0, network=True, choose=link_outages.choose_link
     ),
@@ -170,7 +170,7 @@ FAULTS: dict[str, Fault] = {
     "failing-sync": Fault(disks.failing_sync, longest_s=1.0, reported=True),
     "dead-disk": Fault(disks.dead_disk, longest_s=1.0, mounts=True, reported=True),
     "power-cut": Fault(disks.power_cut, mounts=True, reported=True),
-    "power-cut-all": Fault(disks.power_cut, ALL, longest_s=1.0, mounts=True, reported=True),
+    "power-cut-all": Fault(disks.power_cut, ALL_NODES, longest_s=1.0, mounts=True, reported=True),
     "wipe": Fault(disks.wipe, loses=True, longest_s=3.0),
     "rollback": Fault(disks.rollback, loses=True, longest_s=1.0, reported=True),
     "truncate": Fault(disks.truncate, loses=True, longest_s=1.0, reported=True),
@@ -189,7 +189,7 @@ FAULTS: dict[str, Fault] = {
     "read-error": Fault(partial.read_error, loses=True, compiler=True, reported=True, symptoms=Symptoms()),
     "truncate-file": Fault(partial.truncate_file, loses=True, reported=True, symptoms=Symptoms()),
     "flip-file": Fault(partial.flip_file, loses=True, reported=True, symptoms=Symptoms()),
-    "late-request": Fault(partial.late_requests, ALL, symptoms=Symptoms()),
+    "late-request": Fault(partial.late_requests, ALL_NODES, symptoms=Symptoms()),
 }
 """The faults, by their names on the command line."""
 
@@ -206,12 +206,12 @@ def possible(privileges: Privileges, before: str, tiered: bool = False, with_par
 
     `with_partial` adds the faults that are played only on request: the partial failures and the link outage.
     """
-    found = [
+    names = [
         name for name, each in FAULTS.items() if each.network <= privileges.network and each.mounts <= privileges.mounts
     ]
-    found = [name for name in found if with_partial or (FAULTS[name].symptoms is None and name != LINK_OUTAGE)]
-    found = [name for name in found if not FAULTS[name].compiler or has_compiler()]
-    return [name for name in found if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
+    names = [name for name in names if with_partial or (FAULTS[name].symptoms is None and name != LINK_OUTAGE)]
+    names = [name for name in names if not FAULTS[name].compiler or has_compiler()]
+    return [name for name in names if (before or name != "upgrade") and (tiered or FAULTS[name].nodes)]
 
 
 def finish_upgrade(world: StormContext) -> None:
@@ -231,15 +231,14 @@ def play_store_fault(world: StormContext, kind: str, rng: Random) -> None:
 
 
 def play(world: StormContext, kind: str, rng: Random) -> bool:
-    """Play one fault from its beginning until the nodes are well again.
-    False if the atlas allows none of this kind now."""
+    """Play one fault, and wait until the nodes have recovered. Return False if the atlas allows no such fault now."""
     fault = FAULTS[kind]
     wanted = fault.choose(world, rng) if fault.choose else ()
     exclusive = fault.symptoms is not None or fault.choose is not None
     names = world.atlas.take(rng, fault.nodes, loses=fault.loses, exclusive=exclusive, wanted=wanted)
     if not names:
         return False
-    hold = rng.uniform(fault.shortest_s, fault.longest_s)
+    duration_s = rng.uniform(fault.shortest_s, fault.longest_s)
     checks = nullcontext() if fault.symptoms is None else Diagnosis(world, kind, names, fault.symptoms)
     try:
         with (
@@ -247,7 +246,7 @@ def play(world: StormContext, kind: str, rng: Random) -> bool:
             world.timeline.doing(kind, " ".join(names)) as operation,
             fault.play(world, names, rng),
         ):
-            until = time.monotonic() + hold
+            until = time.monotonic() + duration_s
             if diagnosis is not None:
                 diagnosis.check(rng)
             time.sleep(max(0.0, until - time.monotonic()))

@@ -1,5 +1,7 @@
-"""Requests that arrive after their retry, in the process of a storm's node.
-The fault itself is that of the test broker."""
+"""Delays requests until after their retry, in the process of a storm's node.
+
+It uses the test broker's `FaultInjector`.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,7 @@ from nebula.broker.node import NebulaNode
 from nebula.testing.faults.injector import FaultInjector, PendingFault
 from nebula.testing.faults.kinds import ANY, GROUP, TOPIC, TRANSACTIONAL_ID, FaultTarget, RequestFault
 
-EVERY_S = 0.25
+TICK_INTERVAL_S = 0.25
 RETRY_S = 3.0
 """A request whose retry has not reached this node by then is lost."""
 MAX_DELAYS_S = {
@@ -24,13 +26,15 @@ one, nor the next transaction of a client without KIP-890."""
 
 
 class LateRequests:
-    """While `is_ordered`, delays one request after the other for each target.
-    `count` is told how many have arrived late."""
+    """Delays one request at a time for each target, while `is_ordered` returns true.
+
+    `count` is called with the number of requests that have arrived late.
+    """
 
     def __init__(self, node: NebulaNode, is_ordered: Callable[[], bool], count: Callable[[int], None]) -> None:
         self._node = node
         self._is_ordered = is_ordered
-        self._count = count
+        self._report_count = count
         self._injector: FaultInjector | None = None
         self._held_since: dict[PendingFault, float] = {}
         self._random = Random()
@@ -38,13 +42,13 @@ class LateRequests:
     def tick(self) -> None:
         if not self._node.running:
             return
-        self._node.reactor.callLater(EVERY_S, self.tick)
+        self._node.reactor.callLater(TICK_INTERVAL_S, self.tick)
         if self._injector is None and self._is_ordered():
             self._injector = FaultInjector(self._node.reactor)
             self._injector.attach(self._node)
         if self._injector is None:
             return
-        self._count(len(self._injector.injected))
+        self._report_count(len(self._injector.injected))
         self._injector.injected.clear()
         if self._is_ordered():
             self._renew(self._injector)

@@ -20,7 +20,7 @@ from nebula.testing.storm.partial_faults import cut_link
 from nebula.testing.storm.transactors import TOPIC as LEDGER
 from nebula.testing.storm.world import Placement, StormContext
 
-CALLS = (TRANSACTION_LOG, LEDGER), (GROUP_LOG, SHARE_STATES)
+CALLING_TOPICS = (TRANSACTION_LOG, LEDGER), (GROUP_LOG, SHARE_STATES)
 """Pairs of topics. The leaders of the first call those of the second,
 to write markers or to initialize share states."""
 RANDOM_SHARE = 0.2
@@ -43,7 +43,9 @@ def exposed_links(callers: Sequence[Placement], receivers: Sequence[Placement]) 
 
 def draw_link(placements: Mapping[str, Sequence[Placement]], names: Sequence[str], rng: Random) -> Sequence[str]:
     """The two ends of a link: usually an exposed one, if there is any."""
-    by_call = [exposed_links(placements.get(caller, ()), placements.get(receiver, ())) for caller, receiver in CALLS]
+    by_call = [
+        exposed_links(placements.get(caller, ()), placements.get(receiver, ())) for caller, receiver in CALLING_TOPICS
+    ]
     exposed = [links for links in by_call if links]
     if exposed and rng.random() >= RANDOM_SHARE:
         return rng.choice(rng.choice(exposed))
@@ -61,8 +63,8 @@ def choose_link(world: StormContext, rng: Random) -> Sequence[str]:
 
 @contextmanager
 def outage(world: StormContext, names: Sequence[str], rng: Random) -> Iterator[None]:
-    """Cut the link between two nodes, and tell the programs that wait for that."""
+    """Cut the link between two nodes, and enter the workloads' contexts of `world.during_outage`."""
     with cut_link(world, names, rng), ExitStack() as programs:
-        for during in world.during_outage:
-            programs.enter_context(during(names))
+        for context in world.during_outage:
+            programs.enter_context(context(names))
         yield

@@ -20,7 +20,7 @@ from nebula.testing.storm.shelter import Privileges, enter_network
 from nebula.testing.storm.tampering import Tampering, allow_late_requests, build_disk_calls, obey, prepare_nodes
 
 BRIDGE, SUBNET = "storm", "10.77.0"
-"""All cables end in one bridge, where the clients are too. Only this storm sees either."""
+"""All links end in one bridge, where the clients are too. Only this storm sees the bridge and the subnet."""
 TABLE = """table bridge storm {{
   chain others {{ type filter hook forward priority 0; {forward} }}
   chain in {{ type filter hook input priority 0; {input} }}
@@ -69,7 +69,7 @@ class Machines(ProcessCluster):
         self._late_requests = late_requests
         self._before = before
         self._cuts: list[frozenset[Drop]] = []
-        self._cutting = Lock()
+        self._cuts_lock = Lock()
         """Held from a change of the cuts until Linux has applied it.
         Otherwise an earlier state could be applied last, and stay."""
         # The cluster is open, and beyond this machine as far as a node can tell. An earlier version ignores a variable
@@ -140,7 +140,7 @@ class Machines(ProcessCluster):
         if self.store is not None:
             self.store.close(keep_files=True)
         for image in self.images.values():
-            image.give_back()
+            image.preserve_files()
 
     def wait_ready(self, name: str, seconds: float = START_S) -> None:
         super().wait_ready(name, seconds)
@@ -162,34 +162,36 @@ class Machines(ProcessCluster):
                     enter_network(self._network(name))  # the port is on the node's own loopback
                 with urllib.request.urlopen(
                     f"http://127.0.0.1:{Ports.of(self.port(name)).http}/{page}", timeout=10
-                ) as got:
-                    answer.append(got.read().decode())
+                ) as response:
+                    answer.append(response.read().decode())
             except OSError as error:
                 answer.append(error)
 
-        asking = Thread(target=ask, daemon=True)
-        asking.start()
-        asking.join()
+        thread = Thread(target=ask, daemon=True)
+        thread.start()
+        thread.join()
         if isinstance(answer[0], OSError):
             raise answer[0]
         return answer[0]
 
     def cut(self, links: Iterable[Way], match: str = "") -> frozenset[Drop]:
-        """Drop everything that goes these ways, or what `match` selects,
-        until `restore_links` gets what this returns."""
+        """Drop all packets on these links, or those that `match` selects.
+
+        Pass the result to `restore_links` to undo it.
+        """
         dropped = frozenset((source, destination, match) for source, destination in links)
-        with self._cutting:
+        with self._cuts_lock:
             self._cuts.append(dropped)
-            self._filter()
+            self._apply_drop_rules()
         return dropped
 
     def restore_links(self, dropped: frozenset[Drop]) -> None:
         """Undo one `cut`."""
-        with self._cutting:
+        with self._cuts_lock:
             self._cuts.remove(dropped)
-            self._filter()
+            self._apply_drop_rules()
 
-    def _filter(self) -> None:
+    def _apply_drop_rules(self) -> None:
         links = sorted({link for dropped in self._cuts for link in dropped})
         rules = {
             "forward": [f'iifname "{a}" oifname "{b}" {match} drop;' for a, b, match in links if CLIENTS not in (a, b)],
@@ -209,15 +211,12 @@ def _ip(*arguments: str) -> None:
 SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, b"\x02\0\0\0"
 """EXT4_IOC_SHUTDOWN and EXT4_GOING_FLAGS_NOLOGFLUSH of Linux's fs/ext4/ext4.h.
 What was not synced is lost, and every call fails."""
-SIZE = 400 << 20
+IMAGE_BYTES = 400 << 20
 """Bytes of an image. Its file takes only as much as was written."""
 
 
 class Image:
-    """Disks of a storm's own: an ext4 image for each node, which can lose its power.
-
-    One node's disk, mounted at its data directory.
-    """
+    """One node's disk: an ext4 image that is mounted at its data directory, and can simulate a power loss."""
 
     def __init__(self, path: str) -> None:
         self._path = path
@@ -227,7 +226,7 @@ class Image:
     def make(self) -> None:
         """Begin with an empty file system."""
         with open(self._image, "wb") as file:
-            file.truncate(SIZE)
+            file.truncate(IMAGE_BYTES)
         _run(
             "mkfs.ext4",
             "-q",
@@ -268,12 +267,12 @@ class Image:
         usage = os.statvfs(self._path)
         free = usage.f_bavail * usage.f_frsize
         with open(self._filler, "wb") as file:
-            at, step = 0, free
+            filled, step = 0, free
             while step >= 4096:
                 try:
-                    os.posix_fallocate(file.fileno(), at, step)
-                    at += step
-                    step = free - at
+                    os.posix_fallocate(file.fileno(), filled, step)
+                    filled += step
+                    step = free - filled
                 except OSError:  # the file system needs some blocks to describe the file
                     step //= 2
 
@@ -284,7 +283,7 @@ class Image:
     def _filler(self) -> str:
         return os.path.join(self._path, "somebody-elses-file")
 
-    def give_back(self) -> None:
+    def preserve_files(self) -> None:
         """Put the files into an ordinary directory, where they outlast the storm."""
         shutil.copytree(self._path, f"{self._path}.kept")
         self.unmount()

@@ -53,9 +53,9 @@ class SoleMember(Thread):
     def _work(self, client: NebulaClient) -> None:
         with client.consume(TOPIC, group=self.name, protocol="share") as records:
             while self._should_continue():
-                taken = [record.key or b"" for record in records.poll(0.5)]
-                self.tasks.given(taken, last=True)
-                finished(accept(AwaitedClient(records), self.tasks, taken))
+                tasks = [record.key or b"" for record in records.poll(0.5)]
+                self.tasks.given(tasks, last=True)
+                finished(accept(AwaitedClient(records), self.tasks, tasks))
 
     def _should_continue(self) -> bool:
         return time.monotonic() < self._until + (FINISH_S if self.tasks.open else 0.0)

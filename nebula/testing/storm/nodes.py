@@ -15,7 +15,7 @@ from nebula.testing.history.judge import Violation
 from nebula.testing.processes import ProcessCluster
 from nebula.testing.storm.atlas import Atlas
 
-BAD = re.compile(r"Unhandled|Traceback|NEB-13\d\d|\"level\": ?\"(?:critical|error)\"")
+UNEXPECTED_LINE = re.compile(r"Unhandled|Traceback|NEB-13\d\d|\"level\": ?\"(?:critical|error)\"")
 """Lines that no node may log during ordinary operations."""
 REPORTED = re.compile(r"(?!.*(?:Unhandled|Traceback)).*NEB-13(?:01|03|04|06)")
 """Lines about a disk that fails, is full or has lost something."""
@@ -31,7 +31,7 @@ ReplicaNames = Mapping[str, list[str]]
 
 
 class NodeWatch(Thread):
-    """Records every few seconds how large each node is, and restarts nodes that have ended by themselves."""
+    """Samples each node's memory and descriptors, and restarts nodes that have exited unexpectedly."""
 
     def __init__(self, cluster: ProcessCluster, atlas: Atlas, every_s: float = 3.0) -> None:
         """`atlas` knows the nodes that have a fault, or are stopped on purpose."""
@@ -49,10 +49,10 @@ class NodeWatch(Thread):
             self.sample()
             for name in self._cluster.names:
                 if self._cluster.processes[name].poll() is not None and self._atlas.take_this(name):
-                    self._raise(name)
+                    self._restart_exited(name)
                     self._atlas.give([name])
 
-    def _raise(self, name: str) -> None:
+    def _restart_exited(self, name: str) -> None:
         code = self._cluster.processes[name].poll()
         if code is not None:  # it was not restarted meanwhile
             self.ended.append(Violation("node ended", name, f"unexpectedly, with status {code}"))
@@ -77,7 +77,7 @@ def from_logs(
     With `unfit`, links had faults or disks were slow.
     """
     for name in cluster.names:
-        seen: dict[str, int] = {}
+        counts: dict[str, int] = {}
         for line in cluster.log(name).splitlines():
             if partial and (EXPLAINED.match(line) or (reported and LONG_TURN.search(line))):
                 continue
@@ -85,23 +85,23 @@ def from_logs(
                 continue
             turn = LONG_TURN.search(line)
             is_long = turn is not None and int(turn[1]) > LONG_S / STEP_S + 1
-            if is_long or (BAD.search(line) and not (reported and REPORTED.match(line))):
+            if is_long or (UNEXPECTED_LINE.search(line) and not (reported and REPORTED.match(line))):
                 kind = re.sub(r"\d+(\.\d+)?", "N", re.sub(r"\"(ts|traceback)\": ?\"[^\"]*\"", "", line))[:300]
-                seen[kind] = seen.get(kind, 0) + 1
-                if seen[kind] == 1:
+                counts[kind] = counts.get(kind, 0) + 1
+                if counts[kind] == 1:
                     yield Violation("log", name, line[:1500])
 
 
 def from_files(cluster: ProcessCluster, replicas: ReplicaNames) -> Iterator[Violation]:
     """Compare the replicas of each partition, and find files that should be gone. The nodes must have stopped."""
-    found: dict[str, dict[str, PartitionFiles]] = {}
+    by_partition: dict[str, dict[str, PartitionFiles]] = {}
     for node in cluster.names:
         try:
             for files in find_partitions(cluster.data_dir(node)):
-                found.setdefault(files.name, {})[node] = files
+                by_partition.setdefault(files.name, {})[node] = files
         except NotALog as error:
             yield Violation("damaged", node, str(error))
-    for name, copies in found.items():
+    for name, copies in by_partition.items():
         topic = name.partition("-")[2]
         if topic == "controller" or topic.startswith("__"):
             continue
@@ -127,7 +127,7 @@ def _compare(name: str, copies: Mapping[str, PartitionFiles]) -> Iterator[Violat
                 "damaged", f"{name} on {node}", f"{corruption.segment} at byte {corruption.at}: {corruption.why}"
             )
     if any(os.path.exists(LogLayout(files.directory).cleaning) for files in copies.values()):
-        contents = {node: _newest(files, start) for node, files in copies.items()}
+        contents = {node: _newest_by_key(files, start) for node, files in copies.items()}
     first, *others = contents
     for other in others:
         differing = sorted(contents[first] ^ contents[other])
@@ -142,7 +142,7 @@ def _batches(files: PartitionFiles, start: int) -> set[tuple[int, object]]:
     return {(row.base_offset, row.crc) for row in rows if not row.is_control and row.base_offset >= start}
 
 
-def _newest(files: PartitionFiles, start: int) -> set[tuple[int, object]]:
+def _newest_by_key(files: PartitionFiles, start: int) -> set[tuple[int, object]]:
     """The offset and the value of the last record of each key."""
     newest: dict[bytes | None, tuple[int, object]] = {}
     for record in raw_records(files, start):

@@ -1,8 +1,7 @@
 """The operations of a storm: one function each. `OPERATIONS` says how often each is chosen.
 
-Simulated clusters play them too. So they are coroutines: whatever takes time is awaited, and `OperatedCluster` has all
-that they ask of the cluster. In a storm each has a thread, and what it awaits is done when it is
-awaited (`awaited.py`).
+Simulated clusters run them too, so they are coroutines, and use the cluster only through `OperatedCluster`. In a storm,
+each runs on a thread, where awaited calls complete synchronously (`awaited.py`).
 
 An operation may fail while a node has a fault.
 Then it may have been carried out all the same, and what it has recorded in the history holds in both cases.
@@ -47,7 +46,7 @@ SIZES = ("segment.bytes", "retention.bytes")
 ELECT_LEADERS = 43
 HARMLESS_ELECTION_ERRORS = (84, 80)
 """ElectLeaders' error codes if the first replica leads already, or its node is being restarted."""
-LEAVING_S = 60.0
+LEAVE_TIMEOUT_S = 60.0
 """How long the members of a group may take to leave it."""
 
 
@@ -94,16 +93,16 @@ async def create(cluster: OperatedCluster, rng: Random) -> None:
     name, partitions = cluster.topics.name(rng)
     count = max(partitions, rng.randint(1, cluster.max_partitions // 2))
     configs = _scale_configs(cluster, rng.choice(CONFIGS))
-    await _make(cluster, name, count, rng.choice(cluster.copies), configs, again=partitions > 0)
+    await _create_topic(cluster, name, count, rng.choice(cluster.copies), configs, again=partitions > 0)
 
 
 async def create_kept(cluster: OperatedCluster, rng: Random) -> None:
     """Create a topic that is never deleted, so that it gets a long history."""
     configs = _scale_configs(cluster, {"segment.bytes": "300000"})
-    await _make(cluster, cluster.topics.name(rng)[0], cluster.kept_partitions, 3, configs, kept=True)
+    await _create_topic(cluster, cluster.topics.name(rng)[0], cluster.kept_partitions, 3, configs, kept=True)
 
 
-async def _make(
+async def _create_topic(
     cluster: OperatedCluster,
     name: str,
     partitions: int,
@@ -140,31 +139,31 @@ async def delete(cluster: OperatedCluster, rng: Random) -> None:
     if not deletion.done:
         return
     if cluster.topics.again and rng.random() < 0.3:
-        await _make(cluster, topic.name, topic.widest, topic.replicas, topic.configs, again=True)
+        await _create_topic(cluster, topic.name, topic.widest, topic.replicas, topic.configs, again=True)
     else:
         cluster.topics.free(topic)
 
 
 async def grow(cluster: OperatedCluster, rng: Random) -> None:
     """Add partitions to a topic."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None or topic.partitions >= cluster.max_partitions or not topic.growing.acquire(blocking=False):
         return
-    more = rng.randint(1, 3)
+    added = rng.randint(1, 3)
     try:
-        with cluster.timeline.doing("grow", f"{topic.name} by {more}", topic):
+        with cluster.timeline.doing("grow", f"{topic.name} by {added}", topic):
             # An earlier request without a response may have been executed.
-            now = len((await cluster.admin.describe_topic(topic.name)).partitions)
-            topic.widest = now + more
-            await cluster.admin.add_partitions(topic.name, now + more)
-            topic.partitions = now + more
+            current = len((await cluster.admin.describe_topic(topic.name)).partitions)
+            topic.widest = current + added
+            await cluster.admin.add_partitions(topic.name, current + added)
+            topic.partitions = current + added
     finally:
         topic.growing.release()
 
 
 async def move(cluster: OperatedCluster, rng: Random) -> None:
     """Begin to move some partitions of a topic to other nodes, sometimes to more or fewer of them."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None:
         return
     if rng.random() < 0.2:
@@ -178,26 +177,26 @@ async def move(cluster: OperatedCluster, rng: Random) -> None:
 
 async def elect(cluster: OperatedCluster, rng: Random) -> None:
     """Let the first replica of each partition of a topic lead."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None:
         return
     with cluster.timeline.doing("elect", topic.name, topic):
         rows = [{"topic": topic.name, "partitions": list(range(topic.partitions))}]
         body = {"election_type": 0, "topic_partitions": rows, "timeout_ms": 20_000}
-        answer = await cluster.call(ELECT_LEADERS, 2, body)
-        parts = [part for row in answer["replica_election_results"] for part in row["partition_result"]]
-        bad = {
+        response = await cluster.call(ELECT_LEADERS, 2, body)
+        parts = [part for row in response["replica_election_results"] for part in row["partition_result"]]
+        failures = {
             part["error_code"]: part.get("error_message")
-            for part in (answer, *parts)
+            for part in (response, *parts)
             if part["error_code"] not in (0, *HARMLESS_ELECTION_ERRORS)
         }
-        if bad and topic.ended is None:
-            raise Refused(f"errors by code: {bad}")
+        if failures and topic.ended is None:
+            raise Refused(f"errors by code: {failures}")
 
 
 async def trim(cluster: OperatedCluster, rng: Random) -> None:
     """Delete the oldest records of a partition."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None or "compact" in topic.configs.get("cleanup.policy", ""):
         return
     partition = rng.randrange(topic.partitions)
@@ -215,7 +214,7 @@ async def trim(cluster: OperatedCluster, rng: Random) -> None:
 
 async def configure(cluster: OperatedCluster, rng: Random) -> None:
     """Change configs of a topic in use, such as its segment size, retention or compaction."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None:
         return
     allowed = [each for each in CHANGES if not topic.kept or "retention" not in str(each)]
@@ -233,14 +232,16 @@ async def configure(cluster: OperatedCluster, rng: Random) -> None:
 async def reset(cluster: OperatedCluster, rng: Random) -> None:
     """Wait until a topic's group has no members, and then set it to the beginning or delete it.
     Both have the same effect."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None or topic.resting or not topic.read:
         return
     topic.resting = True
     try:
         with cluster.timeline.doing("reset", f"the group of {topic.name}", topic) as operation:
-            await cluster.until("the group's consumers ended", lambda: not topic.members, LEAVING_S)
-            await cluster.until("nobody asks for its offsets", lambda: topic.setting.acquire(blocking=False), LEAVING_S)
+            await cluster.until("the group's consumers ended", lambda: not topic.members, LEAVE_TIMEOUT_S)
+            await cluster.until(
+                "nobody asks for its offsets", lambda: topic.setting.acquire(blocking=False), LEAVE_TIMEOUT_S
+            )
             try:
                 await _set_to_the_beginning(cluster, rng, topic)
             except GroupNotEmpty:  # a LeaveGroup was lost with the coordinator, and that session has not ended
@@ -266,7 +267,7 @@ async def _set_to_the_beginning(cluster: OperatedCluster, rng: Random, topic: Op
 
 async def look(cluster: OperatedCluster, rng: Random) -> None:
     """Run all the read-only queries that an operator would use."""
-    topic = _one(cluster, rng)
+    topic = _random_topic(cluster, rng)
     if topic is None:
         return
     with cluster.timeline.doing("look", f"at {topic.name}", topic):
@@ -280,7 +281,7 @@ async def look(cluster: OperatedCluster, rng: Random) -> None:
                 await admin.group_lag(topic.group.name, seconds=True)
 
 
-def _one(cluster: OperatedCluster, rng: Random) -> OperatedTopic | None:
+def _random_topic(cluster: OperatedCluster, rng: Random) -> OperatedTopic | None:
     live = cluster.topics.live()
     return rng.choice(live) if live else None
 

@@ -30,6 +30,6 @@ class Outcome:
     """Operations that failed while a node had a fault. They may have been carried out."""
     faults: Counter[str] = field(default_factory=Counter)
     given_up: int = 0
-    """How many records a client gave up amid faults. They may be stored all the same."""
+    """The number of records whose delivery failed during faults. They may still be stored."""
     sizes: dict[str, list[tuple[float, int, int]]] = field(default_factory=dict)
     """For each node: (time, MiB of memory, open descriptors)."""

@@ -1,5 +1,7 @@
-"""Partial failures: a node or a link that half works.
-Each is a context manager, and `diagnosis.py` checks the cluster while it lasts."""
+"""Partial failures: a node or a link that works only in part.
+
+Each is a context manager, and `diagnosis.py` checks the cluster while it lasts.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ REFUSAL = re.compile(r"NEB-1[23]\d\d")
 
 
 def _links(world: StormContext, name: str) -> tuple[list[Way], list[Way]]:
-    """The ways from a node to the others, and those back."""
+    """The directed links from a node to the others, and those in the opposite direction."""
     others = [each for each in world.cluster.names if each != name]
     return list(product([name], others)), list(product(others, [name]))
 
@@ -64,7 +66,8 @@ def firewall(world: StormContext, names: Sequence[str], rng: Random) -> Abstract
     ports = [Ports.of(world.cluster.port(name)) for name in world.cluster.names]
     listening = ", ".join(f"{each.gossip}, {each.raft}" for each in ports)
     match = f"meta l4proto {{ tcp, udp }} th dport {{ {listening} }}"
-    return _dropping_packets(world, _links(world, names[0])[0 if is_outgoing else 1], match)
+    outgoing, incoming = _links(world, names[0])
+    return _dropping_packets(world, outgoing if is_outgoing else incoming, match)
 
 
 def large_packets(world: StormContext, names: Sequence[str], _rng: Random) -> AbstractContextManager[None]:
@@ -140,7 +143,7 @@ def late_requests(world: StormContext, names: Sequence[str], _rng: Random) -> It
 
 
 def truncate_file(world: StormContext, names: Sequence[str], rng: Random) -> AbstractContextManager[None]:
-    """Cut any file of a node that is down, and start the node."""
+    """Truncate a random file of a stopped node, and start the node."""
 
     def damage(path: str) -> None:
         size = rng.randrange(_used_bytes(path))

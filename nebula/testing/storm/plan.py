@@ -107,15 +107,15 @@ class Plan:
 
 
 def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = False, nodes: int = 4) -> Plan:
-    """The storm of a seed: a few of the faults that are allowed, and a few of the client libraries that are installed.
+    """Draw a seed's plan: a few of the allowed faults, and a few of the installed client libraries.
 
     Half of the storms have transactions, and half a queue. An upgrade begins with a version that may know neither,
     nor the newer groups. A storm with link outages always has transactions, and shorter pauses between its faults.
     """
     rng = Random(f"{seed} plan")
-    of_nodes = sorted(name for name in allowed if FAULTS[name].nodes)
-    kinds = rng.sample(of_nodes, min(len(of_nodes), rng.randint(2, 4)))
-    newest = "upgrade" not in kinds
+    node_faults = sorted(name for name in allowed if FAULTS[name].nodes)
+    kinds = rng.sample(node_faults, min(len(node_faults), rng.randint(2, 4)))
+    is_current_version = "upgrade" not in kinds
     producers = sorted(name for name, kind in PRODUCERS.items() if find_spec(kind.module))
     consumers = sorted(name for name, module in MODULES.items() if find_spec(module))
     transactors = sorted(name for name in TRANSACTORS if find_spec(MODULES[name]))
@@ -126,13 +126,13 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
         faults=tuple(kinds),
         breakers=rng.choice((1, 2, 2)),
         tiered=tiered,
-        store_faults=tuple(name for name in allowed if name not in of_nodes),
+        store_faults=tuple(name for name in allowed if name not in node_faults),
         producers=tuple(rng.sample(producers, min(2, len(producers)))),
-        consumers=tuple(name for name in consumers if newest or not name.endswith("-coordinated")),
+        consumers=tuple(name for name in consumers if is_current_version or not name.endswith("-coordinated")),
         auto_create=rng.random() < 0.1,
         patience=rng.choice((1, 3, 3, 3)),
-        transactors=tuple(transactors if rng.random() < 0.5 and newest else ()),
-        workers=3 if rng.random() < 0.5 and newest else 0,
+        transactors=tuple(transactors if rng.random() < 0.5 and is_current_version else ()),
+        workers=3 if rng.random() < 0.5 and is_current_version else 0,
     )
     if plan.link_outages:
         return replace(plan, transactors=tuple(transactors), breakers=1, operators=1, fault_pause_s=3.0)

@@ -1,4 +1,4 @@
-"""Plays one storm in a shelter, and writes what came of it."""
+"""Runs one storm in its own namespaces, and writes its outcome."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ def tier_problem(tier_server: str, faults: tuple[str, ...] | None, before: str) 
     if before and LINK_OUTAGE in (faults or ()):
         return f"Earlier releases do not handle {LINK_OUTAGE}. Remove --upgrade-from, or choose other --faults"
     if not tier_server:
-        needy = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
-        return f"The fault {needy[0]} needs an object store. Add --tier-server" if needy else ""
+        store_faults = [name for name in faults or () if name in FAULTS and not FAULTS[name].nodes]
+        return f"The fault {store_faults[0]} needs an object store. Add --tier-server" if store_faults else ""
     if before:
         return "Earlier releases have no tiered storage. Remove --upgrade-from or --tier-server"
     if shutil.which(tier_server) is None or not os.path.basename(tier_server).startswith(("minio", "moto")):
@@ -68,8 +68,8 @@ def _play(order: Order, privileges: Privileges) -> int:
     from nebula.testing.storm.storm import Storm
 
     tiered = bool(order.tier_server)
-    usual = possible(Privileges(True, True), order.before, tiered)
-    wanted = usual if order.faults is None else expanded(order.faults)
+    default_faults = possible(Privileges(True, True), order.before, tiered)
+    wanted = default_faults if order.faults is None else expanded(order.faults)
     allowed = [name for name in possible(privileges, order.before, tiered, with_partial=True) if name in wanted]
     plan = drawn(order.seed, order.seconds, allowed, tiered, order.nodes)
     kinds = ", ".join(plan.faults + plan.store_faults) or "no faults"

@@ -52,7 +52,7 @@ class LibrdkafkaProducer:
         for key, value, report in rows:
             while True:
                 try:
-                    self._producer.produce(topic, value, key, on_delivery=partial(self._answered, report))
+                    self._producer.produce(topic, value, key, on_delivery=partial(self._on_delivery, report))
                     break
                 except BufferError:
                     self.serve(0.1)
@@ -62,7 +62,7 @@ class LibrdkafkaProducer:
         self.serve(0)
 
     @staticmethod
-    def _answered(report: Report, error: Any, message: Any) -> None:
+    def _on_delivery(report: Report, error: Any, message: Any) -> None:
         report(*((message.partition(), message.offset(), "") if error is None else (-1, -1, str(error))))
 
     def serve(self, seconds: float) -> None:
@@ -119,7 +119,7 @@ class KafkaPythonProducer:
             pass  # the writer counts records without a response
 
 
-class Aiokafka:
+class AiokafkaProducer:
     """aiokafka, on a loop and a thread of its own."""
 
     def __init__(self, bootstrap: str, idempotent: bool) -> None:
@@ -156,10 +156,10 @@ class Aiokafka:
                 for _key, _value, other in rows[number:]:
                     other(-1, -1, f"{type(error).__name__}: {error}")
                 return
-            future.add_done_callback(partial(self._answered, report))
+            future.add_done_callback(partial(self._on_delivery, report))
 
     @staticmethod
-    def _answered(report: Report, future: Any) -> None:
+    def _on_delivery(report: Report, future: Any) -> None:
         error = asyncio.CancelledError() if future.cancelled() else future.exception()
         if error is None:
             report(future.result().partition, future.result().offset, "")
@@ -185,10 +185,10 @@ class NebulaProducer:
 
     def send(self, topic: str, rows: Sequence[NumberedRow]) -> None:
         for key, value, report in rows:
-            self._client.publish_later(topic, key, value).add_done_callback(partial(self._answered, report))
+            self._client.publish_later(topic, key, value).add_done_callback(partial(self._on_delivery, report))
 
     @staticmethod
-    def _answered(report: Report, future: Any) -> None:
+    def _on_delivery(report: Report, future: Any) -> None:
         error = future.exception()
         if error is None:
             report(future.result()["partition"], future.result()["offset"], "")
@@ -202,8 +202,8 @@ class NebulaProducer:
         self._client.close(CLOSE_S)
 
 
-class Kind(NamedTuple):
-    """A way to produce."""
+class ProducerKind(NamedTuple):
+    """A producer library, and how it is configured."""
 
     make: Callable[[str, bool], StormProducer]
     idempotent: bool
@@ -212,11 +212,11 @@ class Kind(NamedTuple):
 
 
 PRODUCERS = {
-    "librdkafka": Kind(LibrdkafkaProducer, True, "confluent_kafka"),
-    "librdkafka-plain": Kind(LibrdkafkaProducer, False, "confluent_kafka"),
-    "kafka-python": Kind(KafkaPythonProducer, False, "kafka"),
-    "aiokafka": Kind(Aiokafka, True, "aiokafka"),
-    "nebula": Kind(NebulaProducer, True, "nebula"),
+    "librdkafka": ProducerKind(LibrdkafkaProducer, idempotent=True, module="confluent_kafka"),
+    "librdkafka-plain": ProducerKind(LibrdkafkaProducer, idempotent=False, module="confluent_kafka"),
+    "kafka-python": ProducerKind(KafkaPythonProducer, idempotent=False, module="kafka"),
+    "aiokafka": ProducerKind(AiokafkaProducer, idempotent=True, module="aiokafka"),
+    "nebula": ProducerKind(NebulaProducer, idempotent=True, module="nebula"),
 }
 """The kinds of producer by name. kafka-python's is not idempotent, because it would then send nothing more after a
 record for a deleted topic (docs/clients.md)."""

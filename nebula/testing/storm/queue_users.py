@@ -25,11 +25,11 @@ PAUSE_S = 0.5
 FINISH_S = 120.0
 """Seconds in which the workers of a healed cluster finish what is left."""
 LAST_WORKER_TIMEOUT_S = 120.0
-"""Seconds in which the last worker gets all that is left. Others that have vanished kept it for a few seconds."""
+"""The timeout for the last worker to drain the queue. Workers that have exited may hold locks for a few seconds."""
 log = logging.getLogger(__name__)
 
 
-class TaskWriting(Thread):
+class TaskWriterThread(Thread):
     """Writes tasks, a few at a time."""
 
     def __init__(self, bootstrap: str, topic: str, tasks: RecordedTasks, rng: Random) -> None:
@@ -56,7 +56,7 @@ class TaskWriting(Thread):
                     log.warning("%d tasks from %d on: %s", count, number - count, error)
 
 
-class TaskWorking(Thread):
+class TaskWorkerThread(Thread):
     """Works on tasks. Now and then it gives up in the middle, and comes back as another member."""
 
     def __init__(self, name: str, bootstrap: str, tasks: RecordedTasks, rng: Random) -> None:
@@ -95,9 +95,9 @@ class StormQueue:
 
     def __init__(self, workers: int, bootstrap: str, rng: Callable[[str], Random]) -> None:
         self.tasks = RecordedTasks()
-        self._writer = TaskWriting(bootstrap, TOPIC, self.tasks, rng("task writer"))
+        self._writer = TaskWriterThread(bootstrap, TOPIC, self.tasks, rng("task writer"))
         names = [f"worker {number}" for number in range(workers)]
-        self._workers = [TaskWorking(name, bootstrap, self.tasks, rng(name)) for name in names]
+        self._workers = [TaskWorkerThread(name, bootstrap, self.tasks, rng(name)) for name in names]
 
     def begin(self, world: StormContext) -> None:
         """Make the queue, and use it from now on."""
@@ -106,7 +106,7 @@ class StormQueue:
             thread.start()
 
     def rest(self) -> list[Violation]:
-        """Write no more tasks, and let the workers finish. Returns what did not end."""
+        """Stop writing tasks, and let the workers finish. Return a violation for each thread that hangs."""
         self._writer.stop.set()
         self._writer.join(DELIVERY_S + 60)
         for worker in self._workers:
@@ -117,17 +117,15 @@ class StormQueue:
         return [Violation("program hangs", thread.name, "it did not end") for thread in threads]
 
     def judge(self, world: StormContext) -> list[Violation]:
-        """Be the last worker, until every record has ended."""
+        """Drain the queue as the last worker, and return the violations."""
         world.timeline.note(f"{len(self.tasks.tries)} tasks of the queue are checked")
         until = time.monotonic() + LAST_WORKER_TIMEOUT_S
         with world.client.consume(TOPIC, group=GROUP, protocol="share") as records:
             return finished(finish(world.admin, AwaitedClient(records), self.tasks, lambda: time.monotonic() < until))
 
 
-# A queue that programs share as members of a share group (KIP-932):
-# how it is made, how a member works, and how the last one does.
-#
-# Storms and simulated clusters have the same, so these functions are coroutines (see `operations.py`).
+# The creation of a share group's queue (KIP-932), and the work of its members. Storms and simulated clusters share
+# these functions, so they are coroutines (see `operations.py`).
 
 TOPIC, PARTITIONS, GROUP = "tasks", 2, "workers"
 LOCK_S = 5
@@ -155,8 +153,8 @@ async def make_queue(cluster: OperatedCluster) -> None:
     }
     rows = [{"name": name, "config_operation": 0, "value": value} for name, value in configs.items()]
     group = {"resource_type": GROUP_RESOURCE, "resource_name": GROUP, "configs": rows}
-    answer = await cluster.call(INCREMENTAL_ALTER_CONFIGS, 1, {"resources": [group], "validate_only": False})
-    (row,) = answer["responses"]
+    response = await cluster.call(INCREMENTAL_ALTER_CONFIGS, 1, {"resources": [group], "validate_only": False})
+    (row,) = response["responses"]
     if row["error_code"]:
         raise Refused(f"the configs of group {GROUP}: {row['error_message']}")
 

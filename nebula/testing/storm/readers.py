@@ -12,16 +12,16 @@ from threading import Event, Thread
 
 from nebula.testing.history.recorder import RecordedReader
 from nebula.testing.history.values import decode
-from nebula.testing.storm.consumers import CONSUMERS, Got, StormConsumer
+from nebula.testing.storm.consumers import CONSUMERS, ConsumedRecord, StormConsumer
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
 
-STINTS_S = (3.0, 8.0, 20.0)
+READ_DURATIONS_S = (3.0, 8.0, 20.0)
 REST_S = 3.0
 """The longest pause between two topics."""
 END_S = 180.0
 """Seconds in which a reader ends. kafka-python may take 30 s each to connect, to ask for metadata and to close."""
-FRAMES = 4
+MAX_STACK_FRAMES = 4
 """How many of the innermost calls are named where a reader hangs."""
 
 
@@ -59,7 +59,7 @@ class Reading(Thread):
                 continue
             topic, kind = self._rng.choice(live), self._rng.choice(self._kinds)
             try:
-                self._read_for_a_while(topic, kind, self._rng.choice(STINTS_S))
+                self._read_for_a_while(topic, kind, self._rng.choice(READ_DURATIONS_S))
             except Exception as error:
                 # A connection fails while its node is restarted.
                 if topic.ended is None and type(error).__name__ != "KafkaConnectionError":
@@ -73,7 +73,7 @@ class Reading(Thread):
             return ""
         self._given_up.set()
         frame = sys._current_frames().get(self.ident or 0)
-        calls = traceback.extract_stack(frame)[-FRAMES:] if frame is not None else []
+        calls = traceback.extract_stack(frame)[-MAX_STACK_FRAMES:] if frame is not None else []
         frames = ", ".join(f"{call.name} ({call.filename}:{call.lineno})" for call in calls)
         return f"it did not end within {seconds:.0f} s. It is in {frames}"
 
@@ -98,15 +98,15 @@ class Reading(Thread):
 
     def _read(self, topic: OperatedTopic, consumer: StormConsumer, run: ConsumerRun, until: float) -> None:
         while time.monotonic() < until and topic.ended is None and not topic.resting and not self.stop.is_set():
-            for got in consumer.poll(0.5):
+            for consumed in consumer.poll(0.5):
                 if self._given_up.is_set():
                     return
                 self.records += 1
-                run.got(got)
+                run.got(consumed)
 
 
 class ConsumerRun:
-    """Tells the judge what one consumer gets.
+    """Records the records that one consumer receives.
 
     A consumer in a group may lose a partition and get it again, and does not say so. Then it continues somewhere else.
     """
@@ -115,20 +115,20 @@ class ConsumerRun:
         """`alone` records the reads of a consumer that is in no group."""
         self._topic = topic
         self._name = name
-        self._alone = alone
+        self._standalone_reader = alone
         self._group = topic.group
         self._readers: dict[int, tuple[RecordedReader, int]] = {}
         """For each partition, the recorder of its reads, and the last offset."""
 
-    def got(self, got: Got) -> None:
-        reader = self._alone or self._member(got)
-        record = decode(got.offset, got.key, got.value)
-        reader.got(got.offset, record.writer, record.number, got.key)
+    def got(self, consumed: ConsumedRecord) -> None:
+        reader = self._standalone_reader or self._group_reader(consumed)
+        record = decode(consumed.offset, consumed.key, consumed.value)
+        reader.got(consumed.offset, record.writer, record.number, consumed.key)
 
-    def _member(self, got: Got) -> RecordedReader:
+    def _group_reader(self, consumed: ConsumedRecord) -> RecordedReader:
         self._topic.read = True
-        reader, last = self._readers.get(got.partition, (None, -1))
-        if reader is None or got.offset != last + 1:
-            reader = self._group.reader(self._name, got.partition, late=True)
-        self._readers[got.partition] = reader, got.offset
+        reader, last = self._readers.get(consumed.partition, (None, -1))
+        if reader is None or consumed.offset != last + 1:
+            reader = self._group.reader(self._name, consumed.partition, late=True)
+        self._readers[consumed.partition] = reader, consumed.offset
         return reader

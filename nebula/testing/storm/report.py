@@ -11,7 +11,7 @@ from typing import Any
 from nebula.testing.history.judge import RULES, Violation
 from nebula.testing.storm.outcome import Outcome
 
-SHOWN = 5
+MAX_LISTED_VIOLATIONS = 5
 """How many violations of one rule are listed. The others are only counted."""
 MEANINGS = {
     "refused": "A record for an existing topic is stored within a minute while no fault is active.",
@@ -46,7 +46,7 @@ MEANINGS = {
 
 
 def lines(outcome: Outcome) -> Iterator[str]:
-    """The verdict, what was done, and each broken rule with the places to look at."""
+    """Yield the report: the verdict, the statistics, and each violated rule with commands that show its records."""
     plan = outcome.plan
     verdict = f"{len(outcome.violations)} VIOLATIONS" if outcome.violations else "nothing was broken"
     yield f"Storm {plan.seed}: {verdict}"
@@ -57,19 +57,20 @@ def lines(outcome: Outcome) -> Iterator[str]:
     )
     if plan.tiered:
         yield f"  tier        {outcome.cold:,} offsets were read back from the bucket"
-    yield "  faults      " + (_counts(outcome.faults) or "none")
-    yield "  operations  " + _counts(outcome.operations)
+    yield "  faults      " + (_format_counts(outcome.faults) or "none")
+    yield "  operations  " + _format_counts(outcome.operations)
     if outcome.undecided:
-        yield f"  unanswered  {_counts(outcome.undecided)}: these operations met a fault"
+        yield f"  unanswered  {_format_counts(outcome.undecided)}: these operations met a fault"
     if outcome.given_up:
         yield f"  given up    {outcome.given_up:,} records by clients that met a fault"
     for name, rows in outcome.sizes.items():
         if rows:
-            sizes, descriptors = [row[1] for row in rows], [row[2] for row in rows]
-            yield f"  {name}          {_course(sizes)} MiB, {_course(descriptors)} open files"
+            sizes = [mib for _time, mib, _descriptors in rows]
+            descriptors = [count for _time, _mib, count in rows]
+            yield f"  {name}          {_describe_series(sizes)} MiB, {_describe_series(descriptors)} open files"
     for rule, count in Counter(each.rule for each in outcome.violations).most_common():
         yield f"{rule}, {count} times. {_meaning(rule)}"
-        for each in [each for each in outcome.violations if each.rule == rule][:SHOWN]:
+        for each in [each for each in outcome.violations if each.rule == rule][:MAX_LISTED_VIOLATIONS]:
             yield f"  {each.where}: {each.what}"
             yield from _locations(outcome.directory, each)
 
@@ -98,10 +99,10 @@ def summary(outcome: Outcome) -> dict[str, Any]:
     }
 
 
-def _counts(counts: Mapping[str, int]) -> str:
+def _format_counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{kind} {count}" for kind, count in sorted(counts.items()) if count)
 
 
-def _course(numbers: list[int]) -> str:
+def _describe_series(numbers: list[int]) -> str:
     """The first, the highest and the last number."""
     return f"{numbers[0]}, at most {max(numbers)}, {numbers[-1]} at the end"

@@ -1,5 +1,4 @@
-"""Many storms, several at the same time.
-A file has a line for each that is over, so a series can be interrupted and continued."""
+"""Runs a series of storms in parallel. Each result is appended to a file, so an interrupted series can be resumed."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ from nebula.testing.storm.tampering import prepare_nodes
 
 RESULTS = "storms.jsonl"
 """The file with the results, in the series' directory."""
-OVER_S = 900.0
+OVERRUN_S = 900.0
 """The seconds by which a storm may overrun before it is stopped and counts as failed."""
 
 
@@ -44,7 +43,7 @@ def run(orders: Iterable[Order], jobs: int, directory: str) -> int:
         running[_start(order)] = order, time.monotonic()
     while running:
         _reap(running, directory)
-    print("\n".join(sums(results(directory))), flush=True)
+    print("\n".join(summary_lines(results(directory))), flush=True)
     return int(any(row["violations"] for row in results(directory)))
 
 
@@ -77,9 +76,9 @@ def _reap(running: dict[int, tuple[Order, float]], directory: str) -> None:
     """Wait until a storm has ended, and note its result."""
     pid, status, usage = os.wait4(-1, os.WNOHANG)
     if not pid:
-        for late, (order, began) in running.items():
-            if time.monotonic() > began + order.seconds + OVER_S:
-                os.kill(late, signal.SIGTERM)
+        for child, (order, began) in running.items():
+            if time.monotonic() > began + order.seconds + OVERRUN_S:
+                os.kill(child, signal.SIGTERM)
         return time.sleep(0.2)
     order, _began = running.pop(pid)
     try:
@@ -109,14 +108,14 @@ def line(row: dict[str, Any]) -> str:
     return f"{row['seed']:5}  {row['acknowledged']:7,} acknowledged  {row['checked']:7,} checked  {verdict}  [{faults}]"
 
 
-def sums(rows: list[dict[str, Any]]) -> Iterator[str]:
+def summary_lines(rows: list[dict[str, Any]]) -> Iterator[str]:
     """All results together, with a line for each kind of fault."""
-    bad = [row["seed"] for row in rows if row["violations"]]
+    failed_seeds = [row["seed"] for row in rows if row["violations"]]
     records = (
         f"{sum(row['acknowledged'] for row in rows):,} records acknowledged, "
         f"{sum(row['checked'] for row in rows):,} checked"
     )
-    yield f"{len(rows)} storms: {records}, {len(bad)} storms with violations {bad or ''}"
+    yield f"{len(rows)} storms: {records}, {len(failed_seeds)} storms with violations {failed_seeds or ''}"
     yield f"  {sum(row.get('cpu_s', 0) for row in rows) / max(1, len(rows)):.0f} s of CPU time each"
     played: Counter[str] = Counter()
     storms: Counter[str] = Counter()

@@ -90,7 +90,7 @@ class Storm:
         work += [(self._inject_faults, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
         work += [(self._inject_store_faults, "store faults")] if plan.store_faults else []
         work.append((self._watch_offsets, "onlooker"))
-        self._working = [Thread(target=call, args=(self._rng(name),), name=name, daemon=True) for call, name in work]
+        self._threads = [Thread(target=call, args=(self._rng(name),), name=name, daemon=True) for call, name in work]
         self._watch = nodes.NodeWatch(cluster, atlas)
         self._faults: Counter[str] = Counter()
 
@@ -110,7 +110,7 @@ class Storm:
         for programs in self._programs:
             programs.begin(self._world)
         outcome = Outcome(self._plan, self._world.cluster.directory)
-        for thread in (self._watch, *self._writing, *self._reading, *self._working):
+        for thread in (self._watch, *self._writing, *self._reading, *self._threads):
             thread.start()
         time.sleep(self._plan.seconds)
         outcome.violations += self._stop_workload(outcome)
@@ -174,31 +174,31 @@ class Storm:
         self._ending.set()
         if not self._world.cluster.old:
             self._stop_clients()
-        for thread in self._working:
+        for thread in self._threads:
             thread.join(READY_S * 2)
         faults.finish_upgrade(self._world)  # while clients continue
         self._stop_clients()
-        found = [Violation("operation failed", "cluster", text) for text in self._timeline.failed]
-        found += self._world.violations
+        violations = [Violation("operation failed", "cluster", text) for text in self._timeline.failed]
+        violations += self._world.violations
         for writing in self._writing:
             writing.join(DELIVERY_S + 60)
             if self._plan.faults:
                 outcome.given_up += writing.refused.total()
             else:
                 refused = writing.refused.items()
-                found += [Violation("refused", writing.name, f"{n} records: {text}") for text, n in refused]
+                violations += [Violation("refused", writing.name, f"{n} records: {text}") for text, n in refused]
             if writing.waiting:
-                found.append(Violation("never answered", writing.name, f"{writing.waiting} records"))
+                violations.append(Violation("never answered", writing.name, f"{writing.waiting} records"))
         for reading in self._reading:
             hangs = reading.end()
             if not self._plan.faults:
                 failed = reading.failed.items()
-                found += [Violation("reader failed", reading.name, f"{n} times: {text}") for text, n in failed]
+                violations += [Violation("reader failed", reading.name, f"{n} times: {text}") for text, n in failed]
             if hangs:
-                found.append(Violation("reader hangs", reading.name, hangs))
+                violations.append(Violation("reader hangs", reading.name, hangs))
         for programs in self._programs:
-            found += programs.rest()
-        return found
+            violations += programs.rest()
+        return violations
 
     def _stop_clients(self) -> None:
         for stop in [client.stop for client in self._writing] + [client.stop for client in self._reading]:
@@ -224,13 +224,13 @@ class Storm:
         self._timeline.note("the nodes are stopped, and their files compared")
         cluster, replicas = self._world.cluster, self._world.replicas()
         time.sleep(2)  # until followers know the last commit
-        found = list(self._watch.ended)
-        found += [
+        violations = list(self._watch.ended)
+        violations += [
             Violation("exit code", name, f"{code} at the end") for name in cluster.names if (code := cluster.stop(name))
         ]
-        found += [Violation("exit code", "cluster", text) for text in self._world.unexpected_exits]
+        violations += [Violation("exit code", "cluster", text) for text in self._world.unexpected_exits]
         return [
-            *found,
+            *violations,
             *nodes.from_logs(cluster, self._plan.reported, self._plan.partial, self._plan.makes_unfit),
             *nodes.from_files(cluster, replicas),
         ]
@@ -238,7 +238,7 @@ class Storm:
 
 # The operations of a storm that need real processes. Those that every cluster knows are in `operations.py`.
 
-RESTARTED_S = 60.0
+RESTART_TIMEOUT_S = 60.0
 """A restarted node is ready after this time at the latest, even on a busy cluster."""
 
 
@@ -275,7 +275,7 @@ def _wait_until_ready(world: StormContext, name: str) -> None:
         return not missing
 
     try:
-        eventually(f"{name} ready", is_ready, RESTARTED_S)
+        eventually(f"{name} ready", is_ready, RESTART_TIMEOUT_S)
     finally:
         if time.monotonic() - began > 1:
             world.timeline.note(f"   waited {time.monotonic() - began:.1f} s for {name}; the last reason was: {reason}")
@@ -298,7 +298,7 @@ OPERATIONS: dict[Callable[[Any, Random], Coroutine[Any, Any, None]], int] = {
 """All operations of a storm, and how often each is drawn, in relation to the others."""
 
 
-# Asks the cluster what is stored, during the storm and after it, and tells the judge.
+# Queries of what the cluster has stored, during the storm and after it. Their results go into the history.
 
 CALM_S = 180.0
 """The seconds that a healed cluster may need until every partition has a responsive leader, on a busy machine."""
@@ -410,7 +410,7 @@ def read_all(world: StormContext, topic: str, partition: int, low: int, high: in
     found: list[KnownRecord] = []
     at = low
 
-    def more() -> bool:
+    def read_to_end() -> bool:
         nonlocal at, low
         leader = world.cluster.leader_of(topic, partition, CALM_S)
         with WireClient(world.cluster.client_address(leader)) as client:
@@ -423,16 +423,21 @@ def read_all(world: StormContext, topic: str, partition: int, low: int, high: in
                     return False
                 for start, header in walk(row["records"] or b""):
                     if not header.is_control:
-                        records = [r for r in read_records(row["records"], start) if r.offset >= at]
-                        found.extend(_record(decode(r.offset, r.key, r.value or b""), header) for r in records)
+                        records = [record for record in read_records(row["records"], start) if record.offset >= at]
+                        found.extend(
+                            _with_epoch(decode(record.offset, record.key, record.value or b""), header)
+                            for record in records
+                        )
                     at = max(at, header.end_offset)
         return True
 
-    eventually(f"{topic}-{partition} read from {low} to {high}", more, CALM_S)
+    eventually(f"{topic}-{partition} read from {low} to {high}", read_to_end, CALM_S)
     return low, found
 
 
-def _record(record: KnownRecord, header: Header) -> KnownRecord:
-    """librdkafka begins a new epoch whenever it gives a record up,
-    such as one for a deleted topic (docs/clients.md)."""
+def _with_epoch(record: KnownRecord, header: Header) -> KnownRecord:
+    """Add the producer epoch to a record of librdkafka.
+
+    It begins a new epoch whenever a record fails, such as one for a deleted topic (docs/clients.md).
+    """
     return record._replace(epoch=header.producer_epoch) if record.writer.startswith("librdkafka") else record

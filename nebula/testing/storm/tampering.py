@@ -46,12 +46,11 @@ class Orders(NamedTuple):
     """Some requests arrive after their retry."""
 
 
-_given: mmap.mmap | None = None
+_shared_memory: mmap.mmap | None = None
 
 
 def prepare_nodes() -> None:
-    """Get this process ready for forks that are nodes.
-    A process that does so before it begins storms saves each of them the time."""
+    """Prepare this process for forking nodes. A series does this once, before it forks its storms."""
     _replace()
     fork_server.prepare()
 
@@ -68,10 +67,10 @@ def _replace() -> None:
 
 def obey(path: str) -> None:
     """Apply the faults that the file specifies to this process from now on."""
-    global _given
-    _given = _open(path)
+    global _shared_memory
+    _shared_memory = _open(path)
     if preloaded := getattr(ctypes.CDLL(None), "storm_obey", None):
-        preloaded(ctypes.byref(ctypes.c_char.from_buffer(_given)))
+        preloaded(ctypes.byref(ctypes.c_char.from_buffer(_shared_memory)))
 
 
 def allow_late_requests(_argument: str) -> None:
@@ -83,13 +82,13 @@ def allow_late_requests(_argument: str) -> None:
 
     def start_service(node: NebulaNode) -> None:
         start(node)
-        LateRequests(node, lambda: _orders().late_requests, partial(_count_late, _given)).tick()
+        LateRequests(node, lambda: _orders().late_requests, partial(_count_late, _shared_memory)).tick()
 
     NebulaNode.startService = start_service  # type: ignore[assignment]
 
 
-def _count_late(shared: Any, more: int) -> None:
-    _LATE_COUNT.pack_into(shared, _LAYOUT.size, _LATE_COUNT.unpack_from(shared, _LAYOUT.size)[0] + more)
+def _count_late(shared: Any, increment: int) -> None:
+    _LATE_COUNT.pack_into(shared, _LAYOUT.size, _LATE_COUNT.unpack_from(shared, _LAYOUT.size)[0] + increment)
 
 
 def has_compiler() -> bool:
@@ -104,7 +103,7 @@ def build_disk_calls(directory: str) -> str:
 
 
 class Tampering:
-    """The storm's end."""
+    """The storm's side of the shared memory that controls one node's faults."""
 
     def __init__(self, path: str) -> None:
         with open(path, "wb") as file:
@@ -130,7 +129,7 @@ def _open(path: str) -> mmap.mmap:
 
 
 def _orders() -> Orders:
-    return Orders(*_LAYOUT.unpack_from(_given)) if _given is not None else Orders()
+    return Orders(*_LAYOUT.unpack_from(_shared_memory)) if _shared_memory is not None else Orders()
 
 
 def _sync(real: Callable[[int], None]) -> Callable[[Any], None]:

@@ -13,8 +13,8 @@ from nebula.testing.storm.topics import OperatedTopic
 
 
 @dataclass(slots=True)
-class Deed:
-    """One operation or fault."""
+class TimedOperation:
+    """The state of one operation or fault."""
 
     done: bool = False
 
@@ -30,7 +30,8 @@ class Timeline:
     ) -> None:
         """
         :param write: gets the time and the text of each line.
-        :param calm_since: has no node had a fault since some time of `clock`? Only then must an operation succeed.
+        :param calm_since: returns whether no node has had a fault since a time of `clock`. Only then must an
+            operation succeed.
         """
         self.done: Counter[str] = Counter()
         """How many operations of each kind were done."""
@@ -54,10 +55,10 @@ class Timeline:
             self._write(self.now(), text)
 
     @contextmanager
-    def doing(self, kind: str, what: str, topic: OperatedTopic | None = None) -> Iterator[Deed]:
+    def doing(self, kind: str, what: str, topic: OperatedTopic | None = None) -> Iterator[TimedOperation]:
         """Wraps one operation, and logs when it begins and how it ends. It may fail if `topic` is deleted meanwhile."""
         began = self._clock()
-        operation = Deed()
+        operation = TimedOperation()
         self.note(f"{kind} {what}")
         try:
             yield operation

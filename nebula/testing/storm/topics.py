@@ -12,7 +12,7 @@ from threading import Lock
 
 from nebula.testing.history import recorder
 
-FAREWELL_S = 1.0
+WRITE_AFTER_DELETION_S = 1.0
 """How many seconds writers continue with a topic after its deletion was asked for,
 so that topics are deleted while in use."""
 
@@ -43,7 +43,7 @@ class OperatedTopic:
     members: int = 0
     """How many members the topic's group has now."""
     resting: bool = False
-    """Consumers shall leave the topic's group, because its offsets are going to be set."""
+    """Whether consumers must leave the topic's group, because its offsets are about to be reset."""
     was_recompressed: bool = False
     """Whether the brokers have ever been told to compress its batches."""
     setting: Lock = field(default_factory=Lock)
@@ -79,7 +79,7 @@ class OperatedTopic:
 
     @contextmanager
     def reading(self, grouped: bool) -> Iterator[bool]:
-        """Wraps the use of a consumer. It gives False while the topic's group has to stay empty."""
+        """Wrap the use of a consumer. Yields False while the topic's group must stay empty."""
         with self.lock:
             allowed = not (grouped and self.resting)
             self.members += grouped and allowed
@@ -163,5 +163,7 @@ class OperatedTopics:
         """A random topic to write to. It may be one that is just being deleted."""
         now = self._now()
         with self._lock:
-            found = [topic for topic in self._all if topic.ended is None or now - topic.ended < FAREWELL_S]
-        return rng.choice(found) if found else None
+            candidates = [
+                topic for topic in self._all if topic.ended is None or now - topic.ended < WRITE_AFTER_DELETION_S
+            ]
+        return rng.choice(candidates) if candidates else None

@@ -23,7 +23,7 @@ TOPIC, PARTITIONS = "ledger", 3
 TIMEOUT_S = 10
 """The cluster aborts a transaction that is open for longer."""
 RESPONSE_TIMEOUT_S = 10.0
-"""Seconds after which a library is asked again."""
+"""The timeout of one call to a library, which is then retried."""
 PATIENCE_S = 60.0
 """Seconds after which a program gives a transaction up, and begins afresh."""
 SIZES = 1, 2, 3, 5
@@ -34,7 +34,7 @@ OPEN_S = 0.1, 0.5
 """The range of seconds for which an alternating program leaves a transaction open after its records
 are acknowledged."""
 DELAYED_S, LONG_OPEN_S = 1.5, 4.0
-"""A transaction that was delayed by the first time stays open for the second."""
+"""A transaction that was delayed by `DELAYED_S` stays open for `LONG_OPEN_S`."""
 PARTITIONS_PER_COORDINATOR = 3
 """With this many partitions, default placement has leaders that share no partition's replicas with a coordinator."""
 SESSION_S = 15.0
@@ -47,8 +47,8 @@ log = logging.getLogger(__name__)
 Hold = Callable[[], object]
 
 
-class ChangesMind(Exception):
-    """The program does not want the transaction any more."""
+class AbortTransaction(Exception):
+    """Raised inside a transaction to abort it on purpose."""
 
 
 class StormTransactor(Protocol):
@@ -78,8 +78,8 @@ class NebulaTransactor:
                     self._client.flush()
                     hold()
                 if not commit:
-                    raise ChangesMind
-        except (ChangesMind, TransactionAborted):
+                    raise AbortTransaction
+        except (AbortTransaction, TransactionAborted):
             return False
         return True
 
@@ -102,12 +102,12 @@ class LibrdkafkaTransactor:
             hold()
         if commit:
             try:
-                insist(self._producer.commit_transaction)
+                call_with_retries(self._producer.commit_transaction)
                 return True
             except KafkaException as failed:
                 if not failed.args[0].txn_requires_abort():
                     raise
-        insist(self._producer.abort_transaction)
+        call_with_retries(self._producer.abort_transaction)
         return False
 
     def close(self) -> None:
@@ -131,11 +131,11 @@ def librdkafka_producer(bootstrap: str, name: str, timeout_s: int = TIMEOUT_S, r
     if not rebootstrap:
         settings["metadata.recovery.strategy"] = "none"
     producer = Producer(settings, logger=logging.getLogger("librdkafka"))
-    insist(producer.init_transactions)
+    call_with_retries(producer.init_transactions)
     return producer
 
 
-def insist(call: Callable[[float], Any]) -> None:
+def call_with_retries(call: Callable[[float], Any]) -> None:
     """Retry `call` while librdkafka reports a retriable error. :raises KafkaException: the error is not retriable."""
     from confluent_kafka import KafkaException
 
@@ -156,7 +156,7 @@ TRANSACTORS: dict[str, Callable[[str, str], StormTransactor]] = {
 """The transactor factories by library. Each takes bootstrap addresses and a transactional ID."""
 
 
-class Transacting(Thread):
+class TransactionThread(Thread):
     """One program: a transaction after the other, always with the same transactional id."""
 
     pause_s = PAUSE_S
@@ -199,7 +199,7 @@ class Transacting(Thread):
         self._recorded.ended(name, client.write(name, partitions, commit, hold))
 
 
-class Alternating(Transacting):
+class Alternating(TransactionThread):
     """A program whose transactions commit and abort in turn,
     so that a marker which ends the wrong transaction changes its outcome.
 
@@ -234,7 +234,7 @@ def coordinated_name(prefix: str, partition: int, partitions: int) -> str:
     return next(name for name in names if coordinating_partition(name, partitions) == partition)
 
 
-class CommittedReading(Thread):
+class CommittedReader(Thread):
     """Reads what is committed while it is written, from the beginning repeatedly."""
 
     def __init__(self, bootstrap: str) -> None:
@@ -266,16 +266,16 @@ class StormLedger:
         """With `coordinators`, the partition count of the transaction log,
         each of these has an `Alternating` program of each kind."""
         self.recorded = RecordedTransactions()
-        self._reader = CommittedReading(bootstrap)
+        self._reader = CommittedReader(bootstrap)
         self._partitions = coordinators * PARTITIONS_PER_COORDINATOR or PARTITIONS
-        writers: list[Transacting] = []
+        writers: list[TransactionThread] = []
         for kind in kinds:
             for name in (coordinated_name(kind, index, coordinators) for index in range(coordinators)):
                 writers.append(Alternating(name, kind, bootstrap, self.recorded, rng(name), self._partitions))
             if not coordinators:
                 name = f"{kind} transactor"
-                writers.append(Transacting(name, kind, bootstrap, self.recorded, rng(name)))
-        self._programs: list[Transacting | CommittedReading] = [*writers, self._reader]
+                writers.append(TransactionThread(name, kind, bootstrap, self.recorded, rng(name)))
+        self._programs: list[TransactionThread | CommittedReader] = [*writers, self._reader]
 
     def begin(self, world: StormContext) -> None:
         """Make the topic, and write to it from now on. No operator changes it, so all of its records stay."""
@@ -284,7 +284,7 @@ class StormLedger:
             program.start()
 
     def rest(self) -> list[Violation]:
-        """Begin no more transactions. Returns what did not end."""
+        """Begin no more transactions. Return a violation for each thread that hangs."""
         for program in self._programs:
             program.stop.set()
         for program in self._programs:

@@ -101,7 +101,7 @@ class Writing(Thread):
     def _on_delivery(
         self, topic: OperatedTopic, sender: RecordedSender, number: int, partition: int, offset: int, error: str
     ) -> None:
-        """A record was stored, or the producer gave it up. Then it may be stored all the same."""
+        """Handle a record's delivery report. A record that has failed may still be stored."""
         with self._lock:
             self.waiting -= 1
         if not error:

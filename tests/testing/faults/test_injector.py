@@ -5,7 +5,7 @@ from twisted.internet.defer import Deferred
 from nebula.cluster.shares.acknowledgements import AcknowledgeType
 from nebula.testing.faults.kinds import OWN_CLIENT
 from nebula.testing.faults.traffic import RunTraffic
-from nebula.testing.storm.late_requests import EVERY_S, LateRequests
+from nebula.testing.storm.late_requests import TICK_INTERVAL_S, LateRequests
 from nebula.wire import errors
 from nebula.wire.errors import NONE, UNKNOWN_SERVER_ERROR
 from tests.testing.faults.manual_node import CLOSED, InjectorCase, error_in
@@ -147,9 +147,9 @@ class ProduceTests(InjectorCase):
         self.injector.detach(self.node)
         LateRequests(self.node, lambda: ordered[0], counts.append).tick()
         self.assertEqual([self.produce("a") for _ in range(5)].count(CLOSED), 1)
-        self.node.step_on(EVERY_S)
+        self.node.step_on(TICK_INTERVAL_S)
         ordered[0] = False
-        self.node.step_on(EVERY_S)
+        self.node.step_on(TICK_INTERVAL_S)
         self.assertEqual((sum(counts), {self.produce("b") for _ in range(5)}), (1, {NONE}))
 
     def test_similar_requests_are_not_taken_for_the_target(self):

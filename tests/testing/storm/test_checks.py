@@ -31,7 +31,7 @@ from nebula.testing.storm import (
     transactors,
 )
 from nebula.testing.storm.awaited import AwaitedClient, finished
-from nebula.testing.storm.consumers import Got
+from nebula.testing.storm.consumers import ConsumedRecord
 from nebula.testing.storm.diagnosis import Diagnosis, Symptoms
 from tests.testing.storm.scripted_world import WorldCase, rules
 
@@ -220,11 +220,11 @@ class NodeTests(WorldCase):
     def test_a_replica_is_repaired_only_without_any_defect(self):
         """If this failed, bit rot that stays would count as repaired."""
         sound = {"corruptions": False, "quarantined": False, "needs_replay": False}
-        self.assertFalse(disk_faults._is_whole(self.directory))
+        self.assertFalse(disk_faults._is_intact(self.directory))
         for defect in ({}, *({name: True} for name in sound)):
             files = Mock(batches=Mock(return_value=[]), **sound | defect)
             self.patch(disk_faults, "PartitionFiles", Mock(open=Mock(return_value=files)))
-            self.assertEqual(disk_faults._is_whole(self.directory), not defect)
+            self.assertEqual(disk_faults._is_intact(self.directory), not defect)
             files.batches.assert_called_once_with(check=True)
 
     def test_a_node_may_refuse_a_corrupt_file_only_with_an_error_code(self):
@@ -345,7 +345,7 @@ class ProgramTests(WorldCase):
         self.patch(queue_users, "NebulaClient", SimpleNamespace(at=lambda _address: nullcontext(self.client)))
         for error, expected in ((None, ["left undone"]), (TimedOut, [])):
             tasks, self.client.publish_many.side_effect = RecordedTasks(), error
-            writer = queue_users.TaskWriting("", "t", tasks, Random(1))
+            writer = queue_users.TaskWriterThread("", "t", tasks, Random(1))
             writer.stop = rounds(1)
             with self.assertLogs(queue_users.log) if error else nullcontext():
                 writer.run()
@@ -365,7 +365,7 @@ class ProgramTests(WorldCase):
         ):
             recorded, self.client.publish_later.side_effect = RecordedTransactions(), error
             dice = SimpleNamespace(random=lambda draw=draw: draw, choice=min, randrange=int)
-            program = transactors.Transacting("w", "nebula", "", recorded, dice)
+            program = transactors.TransactionThread("w", "nebula", "", recorded, dice)
             program.stop = rounds(1)
             program.run()
             self.assertEqual(list(recorded.outcomes.values()), [expected])
@@ -385,7 +385,7 @@ class ProgramTests(WorldCase):
 
     def test_a_copy_is_compared_with_its_source(self):
         """If this failed, an exactly-once copy could repeat a record unnoticed."""
-        self.without_threads(copiers.Copying)
+        self.without_threads(copiers.CopyThread)
         self.client.publish.return_value, self.client.open_transactions.return_value = {"offset": 7}, []
         self.client.group_offsets.return_value = {TopicPartition("t", n): 8 for n in range(copiers.PARTITIONS)}
         topics = {copiers.SOURCE: [b"a"], "copy-by-nebula": [b"a"], "copy-by-librdkafka": [b"a", b"a"]}
@@ -395,8 +395,8 @@ class ProgramTests(WorldCase):
 
     def test_programs_that_hang(self):
         """If this failed, a storm would pass although an application never ends."""
-        self.without_threads(queue_users.TaskWriting, queue_users.TaskWorking, new_queues.SoleMember)
-        self.without_threads(transactors.CommittedReading)
+        self.without_threads(queue_users.TaskWriterThread, queue_users.TaskWorkerThread, new_queues.SoleMember)
+        self.without_threads(transactors.CommittedReader)
         queues = new_queues.NewQueues()
         queues.begin(self.world)
         for programs, count in (
@@ -433,7 +433,7 @@ class ProgramTests(WorldCase):
             writer.stored(writer.send(topic.recorded), 0, offset)
         member = readers.ConsumerRun(topic, "m")
         for offset in (0, 0, 2):
-            member.got(Got(0, offset, None, b"w %d" % offset))
+            member.got(ConsumedRecord(0, offset, None, b"w %d" % offset))
         self.client.group_offsets.return_value = {TopicPartition("t", 0): 3}
         storm.ask_group(self.world, topic, "observer")
         self.assertEqual([(each.rule, each.offset) for each in self.world.history.judge()], [("missed", 1)])

@@ -99,7 +99,7 @@ class StalledCopyTests(SynchronousTestCase):
         """If this failed, a storm would pass although an exactly-once copy never commits after the faults."""
         self.patch(copiers, "RESUME_S", 0.2)
         ManualTime(self, processes)
-        self.patch(copiers, "_keys", lambda _world, _topic: [])
+        self.patch(copiers, "_read_keys", lambda _world, _topic: [])
         client = SimpleNamespace(
             publish=lambda *_record, partition: {"offset": 7},
             group_offsets=lambda _group: {

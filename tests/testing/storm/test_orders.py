@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.testing.storm.__main__ import read
-from nebula.testing.storm.faults import ALL, FAULTS, expanded, possible
+from nebula.testing.storm.__main__ import parse_arguments
+from nebula.testing.storm.faults import ALL_NODES, FAULTS, expanded, possible
 from nebula.testing.storm.plan import drawn
 from nebula.testing.storm.playing import tier_problem
 from nebula.testing.storm.shelter import Privileges
@@ -22,7 +22,7 @@ class OrderTests(SynchronousTestCase):
 
     def test_a_series(self) -> None:
         """If this failed, a series would not begin, or play other storms than it was asked for."""
-        orders, jobs, directory = read(
+        orders, jobs, directory = parse_arguments(
             ["--seeds", "3-5", "--jobs", "2", "--faults", "kill,cut", "--upgrade-from", "/old", "--directory", "/here"]
         )
         self.assertEqual((jobs, directory, [order.seed for order in orders]), (2, "/here", [3, 4, 5]))
@@ -32,13 +32,13 @@ class OrderTests(SynchronousTestCase):
 
     def test_one_storm(self) -> None:
         """If this failed, `--faults ''` would not mean a storm without faults."""
-        ((order,), _jobs, _directory) = read(["--faults", "", "--directory", "/here"])
+        ((order,), _jobs, _directory) = parse_arguments(["--faults", "", "--directory", "/here"])
         self.assertEqual((order.seed, order.seconds, order.faults), (1, 60.0, ()))
 
     def test_nodes(self) -> None:
         """If this failed, a series would ignore `--nodes`, or have another default than four."""
         for arguments, nodes in (([], 4), (["--nodes", "5"], 5)):
-            ((order,), _jobs, _directory) = read([*arguments, "--directory", "/here"])
+            ((order,), _jobs, _directory) = parse_arguments([*arguments, "--directory", "/here"])
             self.assertEqual(order.nodes, nodes)
 
     def test_tier_options(self) -> None:
@@ -109,7 +109,7 @@ class PlanTests(SynchronousTestCase):
         """If this failed, a storm would destroy the only copy of a record and blame the cluster."""
         for name, fault in FAULTS.items():
             self.assertEqual(1 in drawn(1, 60, [name]).copies, not fault.loses and fault.symptoms is None)
-            self.assertFalse(fault.loses and fault.nodes == ALL)
+            self.assertFalse(fault.loses and fault.nodes == ALL_NODES)
 
     def test_one_fault_among_others_decides(self) -> None:
         """If this failed, a storm would excuse errors without cause, or wipe the only replica of a topic."""

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.history.recorder import History
 from nebula.testing.history.values import encode
 from nebula.testing.storm import readers
-from nebula.testing.storm.consumers import Got
+from nebula.testing.storm.consumers import ConsumedRecord
 from nebula.testing.storm.readers import Reading
 from nebula.testing.storm.timeline import Timeline
 from nebula.testing.storm.topics import OperatedTopic, OperatedTopics
@@ -28,12 +28,12 @@ class StuckConsumer:
         self.polls = 0
         self.waits, self.free = Event(), Event()
 
-    def poll(self, _seconds: float) -> list[Got]:
+    def poll(self, _seconds: float) -> list[ConsumedRecord]:
         self.polls += 1
         if self.polls > 1:
             self.waits.set()
             self.free.wait(PATIENCE_S)
-        return [Got(0, self.polls - 1, b"k", encode("w", self.polls - 1, 20))]
+        return [ConsumedRecord(0, self.polls - 1, b"k", encode("w", self.polls - 1, 20))]
 
     def close(self) -> None:
         """There is nothing to end."""

@@ -10,7 +10,7 @@ from nebula.testing.history.judge import RULES, Violation
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
 from nebula.testing.storm.report import MEANINGS, lines, summary
-from nebula.testing.storm.series import line, sums
+from nebula.testing.storm.series import line, summary_lines
 
 TIER = "quick"
 
@@ -46,6 +46,6 @@ class ReportTests(SynchronousTestCase):
         """If this failed, nobody would see which kind of fault breaks what."""
         rows = [summary(self.outcome()), summary(self.outcome(Violation("lost", "t1-0", "w1:5 is not there")))]
         self.assertIn("lost: 1  [kill:2]", line(rows[1]))
-        total, _cpu, kill = sums(rows)
+        total, _cpu, kill = summary_lines(rows)
         self.assertIn("2 storms: 4,000 records acknowledged, 3,000 checked, 1 storms with violations [7]", total)
         self.assertIn("4 times in    2 storms, 1 of them with violations", kill)

@@ -21,7 +21,7 @@ from nebula.testing.storm import __main__ as command
 from nebula.testing.storm import disk_faults, faults, machines, nodes, playing, series, shelter, storm, world, writers
 from nebula.testing.storm.outcome import Outcome
 from nebula.testing.storm.plan import Plan
-from nebula.testing.storm.producers import Kind
+from nebula.testing.storm.producers import ProducerKind
 from nebula.wire import errors
 from tests.testing.storm.scripted_world import WorldCase, rules
 
@@ -209,7 +209,7 @@ class WriterTests(WorldCase):
         dice = SimpleNamespace(choice=lambda among: among[-1], randrange=int)
         writing = writers.Writing("kind", "w", shared.history, "", shared.topics, shared.timeline, dice)
         producer = Mock(send=lambda _topic, sent: rows.extend(sent), serve=lambda _seconds: writing.stop.set())
-        self.patch(writers, "PRODUCERS", {"kind": Kind(lambda *_arguments: producer, True, "")})
+        self.patch(writers, "PRODUCERS", {"kind": ProducerKind(lambda *_arguments: producer, True, "")})
         writing.run()
         producer.close.assert_called_once()
         reports = (report for _key, _value, report in rows)
@@ -271,11 +271,11 @@ class ExitStatusTests(SynchronousTestCase):
             self.patch(shelter, module, MagicMock())
         cases = (0, 0), (1, 1), (KeyError, 1), (KeyboardInterrupt, 130), (SystemExit(3), 3), (SystemExit("text"), 1)
         for result, status in cases:
-            shelter._end_with(Mock(side_effect=[result]))
+            shelter._exit_with(Mock(side_effect=[result]))
             self.assertEqual(shelter.os._exit.call_args.args, (status,))
 
     def test_only_missing_namespaces_cause_another_attempt(self):
         """If this failed, a failed storm would be played again, and could pass then."""
         self.patch(shelter, "_fork", Mock())
-        self.patch(shelter, "_wait_for", Mock(side_effect=[shelter.UNFIT, 1, 0]))
+        self.patch(shelter, "_wait_for", Mock(side_effect=[shelter.NAMESPACES_UNAVAILABLE, 1, 0]))
         self.assertEqual(shelter.sheltered(Mock()), 1)
