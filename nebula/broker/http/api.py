@@ -21,7 +21,7 @@ from nebula.broker.http.console.responses.paths import ApiPages
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.downloads import encoded, form_of
 from nebula.broker.http.events import Streams, message
-from nebula.broker.http.source import Query, Tell, parse_query
+from nebula.broker.http.source import Query, SendMessage, parse_query
 from nebula.model import NebulaError
 
 CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
@@ -39,7 +39,7 @@ class ConsoleSource(Protocol):
     def answer(self, path: list[str], query: Query, reader: Any) -> Awaitable[Mapping[str, object]]:
         """The response for an API path."""
 
-    def follow(self, query: Query, after: str, reader: Any) -> Callable[[Tell], Callable[[], None]]:
+    def follow(self, query: Query, after: str, reader: Any) -> Callable[[SendMessage], Callable[[], None]]:
         """Return a function that starts a stream and returns its stop function. `after` is the last position that the
         reader has seen.
         """
@@ -114,12 +114,12 @@ class ConsoleEventsResource(JsonResource):
 
     def render_GET(self, request: Request) -> int:
         if self.streams.full:
-            text = {
+            error_body = {
                 "code": "NEB-2402",
                 "text": "This node has too many open event streams.",
                 "todo": "Close other consoles of this node.",
             }
-            send(request, 503, encoded({"error": text}))
+            send(request, 503, encoded({"error": error_body}))
             return NOT_DONE_YET
         try:
             after = (request.getHeader(b"last-event-id") or b"").decode("latin-1")

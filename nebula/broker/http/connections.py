@@ -45,7 +45,7 @@ class PromptConnection(ProtocolWrapper):
     active_at = 0.0
     """The last time at which the connection was opened, received data, or finished a response."""
     _channel: Any = None
-    _head = b""
+    _header_tail = b""
     _abort_timer: IDelayedCall | None = None
     _pipelined = 0
     """Requests in the latest read."""
@@ -84,15 +84,16 @@ class PromptConnection(ProtocolWrapper):
             self._channel.loseConnection()
 
     def dataReceived(self, data: bytes) -> None:
+        """Reject a client that does not speak HTTP, and note when the first header is complete."""
         self._pipelined = 0
         self.receiving = True
         if self.silent:
-            if not self._head and not data[:1].isupper():
+            if not self._header_tail and not data[:1].isupper():
                 self.write(BAD_REQUEST)
                 self.loseConnection()
                 return
-            self._head = self._head[-3:] + data
-            if b"\r\n\r\n" in self._head:
+            self._header_tail = self._header_tail[-3:] + data
+            if b"\r\n\r\n" in self._header_tail:
                 self._stop_timer()
         if not self.silent:
             self.active_at = self.factory.reactor.seconds()
@@ -104,7 +105,7 @@ class PromptConnection(ProtocolWrapper):
 
     def _stop_timer(self) -> None:
         self.silent = False
-        self._head = b""
+        self._header_tail = b""
         if self._abort_timer is not None and self._abort_timer.active():
             self._abort_timer.cancel()
 

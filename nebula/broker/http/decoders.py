@@ -1,4 +1,4 @@
-"""Decoders: keys and values of records as people can read them. JSON, text and hex are recognised here.
+"""Decoders: convert the keys and values of records to readable text. JSON, text and hex are recognized here.
 
 A package adds another format by an entry point in the group ``nebula.decoders``: a function of (topic, "key" or
 "value", bytes) that returns what `json.dumps` takes, or None if the bytes are not of its format. Decoders are asked in
@@ -16,9 +16,9 @@ from nebula.broker.http.console.responses.records import RecordPart
 from nebula.model import Buffer
 
 Decoder = Callable[[str, str, bytes], Any]
-GROUP = "nebula.decoders"
-CUT = 64 << 10
-"""Characters of a text that are shown. A record may have a MiB, and a page shows thirty."""
+ENTRY_POINT_GROUP = "nebula.decoders"
+MAX_TEXT_LENGTH = 64 << 10
+"""The number of characters that are shown. A record may have a MiB, and a page shows thirty records."""
 
 
 class RecordSchemas(Protocol):
@@ -35,7 +35,9 @@ def installed_decoders() -> dict[str, Decoder]:
 
     :raises ImportError, AttributeError: one of them cannot be loaded.
     """
-    return {each.name: each.load() for each in sorted(entry_points(group=GROUP), key=lambda each: each.name)}
+    return {
+        each.name: each.load() for each in sorted(entry_points(group=ENTRY_POINT_GROUP), key=lambda each: each.name)
+    }
 
 
 def describe_bytes(
@@ -43,10 +45,10 @@ def describe_bytes(
     topic: str = "",
     part: str = "value",
     decoders: Mapping[str, Decoder] | None = None,
-    cut: int = CUT,
+    cut: int = MAX_TEXT_LENGTH,
     by_schema: tuple[str, str] | None = None,
 ) -> RecordPart | None:
-    """Some bytes as the console's API has them; None for null."""
+    """Describe a key or a value in the format of the console's API; None for null."""
     if data is None:
         return None
     data = bytes(data)
@@ -62,9 +64,9 @@ def describe_hidden_bytes(data: Buffer | None) -> RecordPart | None:
 def _try_decoders(data: bytes, topic: str, part: str, decoders: Mapping[str, Decoder]) -> tuple[str, str] | None:
     for name, decode in decoders.items():
         try:
-            found = decode(topic, part, data)
-            if found is not None:
-                return name, json.dumps(found, ensure_ascii=False)
+            decoded = decode(topic, part, data)
+            if decoded is not None:
+                return name, json.dumps(decoded, ensure_ascii=False)
         except Exception as error:  # third-party code: a record that it cannot decode is still shown
             return "hex", f"{data.hex()} (the decoder {name} failed: {error!r})"
     return None

@@ -1,4 +1,4 @@
-"""Downloads: the lines of a search as they are sent, and found records as files for jq and for spreadsheets."""
+"""Encodes the results of a search: as lines for the console, and as JSON or CSV files for download."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from nebula.records.lines import as_text
 from nebula.text_files import escape_formula
 
 LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
-SAMPLE, SAMPLE_BYTES = 1000, 8 << 20
+SAMPLE_RECORDS, SAMPLE_BYTES = 1000, 8 << 20
 """The records and bytes sampled to choose a table's columns, because the header is sent before the rest is found."""
 MAX_COLUMNS, MAX_DEPTH = 500, 8
 EPOCH = datetime.fromtimestamp(0, UTC)
@@ -35,18 +35,18 @@ def form_of(download: str) -> tuple[str, bytes, Callable[[SearchLine], bytes]]:
     if download in ("", "0"):
         return "", LINES, lambda line: encoded(line) + b"\n"
     table = RecordTable()
-    forms = {"csv": table.add, "json": _plain}
-    written = forms.get(download, lambda record: encoded(record) + b"\n")
+    forms = {"csv": table.add, "json": _json_line}
+    encode_record = forms.get(download, lambda record: encoded(record) + b"\n")
 
-    def form(line: SearchLine) -> bytes:
+    def encode_line(line: SearchLine) -> bytes:
         if "record" in line:
-            return written(line["record"])
+            return encode_record(line["record"])
         why = line["searched"]["why"]
         if why not in (None, "end", "limit"):
             raise IncompleteDownload(why)
         return table.begin() if why and download == "csv" else b""
 
-    return ("csv", TABLE, form) if download == "csv" else ("jsonl", LINES, form)
+    return ("csv", TABLE, encode_line) if download == "csv" else ("jsonl", LINES, encode_line)
 
 
 def _text(part: RecordPart | None) -> str | None:
@@ -61,12 +61,13 @@ def _structure(part: RecordPart | None) -> object:
     if part is None or part["kind"] in ("text", "hex") or not part["text"].startswith(("{", "[")):
         return None
     try:
-        return json.loads(part["text"], parse_float=JsonNumber, parse_constant=int)  # NaN is no JSON, and int says so
+        # `int` rejects NaN, which is not JSON.
+        return json.loads(part["text"], parse_float=JsonNumber, parse_constant=int)
     except (ValueError, ArithmeticError, RecursionError):
         return None
 
 
-def _plain(record: RecordRow) -> bytes:
+def _json_line(record: RecordRow) -> bytes:
     """Encode a record as a line. A JSON value is copied verbatim, so that long numbers keep their digits."""
     value = record["value"]
     head = {
@@ -101,12 +102,14 @@ def _cell(value: object) -> object:
 
 class RecordTable:
     """Records as CSV, with a column for each field of their values.
-    Fields that come too late for one are in the last column, as JSON."""
+
+    Fields that first appear after the header was sent go into the last column, as JSON.
+    """
 
     def __init__(self) -> None:
         self._columns: dict[str, None] = {}
-        self._first: list[dict[str, object]] | None = []
-        """The rows that wait for the head; None once that is sent."""
+        self._buffered_rows: list[dict[str, object]] | None = []
+        """The rows that wait for the header; None once that is sent."""
         self._bytes = 0
 
     def add(self, record: RecordRow) -> bytes:
@@ -115,29 +118,29 @@ class RecordTable:
         row: dict[str, object] = {
             "partition": record["partition"],
             "offset": record["offset"],
-            "time": _moment(_timestamp(record)),
+            "time": _format_time(_timestamp(record)),
             "key": _text(record["key"]),
             **dict(_fields("value", _text(record["value"]) if structure is None else structure)),
             "headers": [[each["name"], _text(each["value"])] for each in record["headers"]] or None,
         }
-        if self._first is None:
+        if self._buffered_rows is None:
             return self._lines([self._cells(row)])
-        self._first.append(row)
+        self._buffered_rows.append(row)
         self._bytes += record["value"]["bytes"] if record["value"] is not None else 0
-        return self.begin() if len(self._first) >= SAMPLE or self._bytes >= SAMPLE_BYTES else b""
+        return self.begin() if len(self._buffered_rows) >= SAMPLE_RECORDS or self._bytes >= SAMPLE_BYTES else b""
 
     def begin(self) -> bytes:
         """The header and the buffered rows, unless they were already sent.
         A byte-order mark makes Excel read them as UTF-8."""
-        first, self._first = self._first, None
-        if first is None:
+        rows, self._buffered_rows = self._buffered_rows, None
+        if rows is None:
             return b""
-        names = dict.fromkeys(name for row in first for name in row if name.startswith("value."))
-        whole = ["value"] if not names or any(row.get("value") is not None for row in first) else []
+        names = dict.fromkeys(name for row in rows for name in row if name.startswith("value."))
+        value_column = ["value"] if not names or any(row.get("value") is not None for row in rows) else []
         self._columns = dict.fromkeys(
-            ["partition", "offset", "time", "key", *whole, *[*names][:MAX_COLUMNS], "headers"]
+            ["partition", "offset", "time", "key", *value_column, *[*names][:MAX_COLUMNS], "headers"]
         )
-        return "\ufeff".encode() + self._lines([[*self._columns, "other fields"], *map(self._cells, first)])
+        return "\ufeff".encode() + self._lines([[*self._columns, "other fields"], *map(self._cells, rows)])
 
     def _cells(self, row: dict[str, object]) -> list[object]:
         other = {name: value for name, value in row.items() if name not in self._columns and value is not None}
@@ -154,7 +157,7 @@ def _timestamp(record: RecordRow) -> int:
     return record.get("timestamp", round(record["ts"] * 1000))
 
 
-def _moment(ms: int) -> str | None:
+def _format_time(ms: int) -> str | None:
     """A record's time in UTC, or in milliseconds if it is beyond the year 9999; None if it has none."""
     try:
         return (EPOCH + timedelta(milliseconds=ms)).isoformat(timespec="milliseconds") if ms >= 0 else None

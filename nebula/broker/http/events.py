@@ -1,7 +1,8 @@
-"""/events: what happens on the node, as server-sent events, from the newest kept ones on.
+"""/events: the node's events as server-sent events, beginning with the recent ones.
 
-A browser's EventSource, or curl, gets `id` and `data` (one JSON object) per event; after a lost connection the browser
-names the last id it saw, and gets what came since. `?kind=raft` and `?kind=gossip&kind=group` choose.
+A browser's EventSource, or curl, gets `id` and `data` (one JSON object) for each event. After a lost connection, the
+browser sends the last ID that it saw, and gets the later events. `?kind=raft` and `?kind=gossip&kind=group` filter
+them.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ class Stream:
         self._waiting: deque[bytes] = deque()
         self._bytes = 0
         """The size of the queued events."""
-        self._full = False
+        self._is_paused = False
         self.closed = False
         self.stop: Callable[[], object] = lambda: None
         """Called when the stream ends. The stream's producer sets it."""
@@ -77,7 +78,7 @@ class Stream:
         """Send an event, or queue it while the socket's buffer is full."""
         if self.closed:
             return
-        if not self._full:
+        if not self._is_paused:
             self._request.write(data)
         elif len(self._waiting) < MAX_WAITING and self._bytes < MAX_BYTES:
             self._waiting.append(data)
@@ -86,14 +87,14 @@ class Stream:
             self.abort()
 
     def abort(self) -> None:
-        """Drop the reader: it does not read, or the node ends."""
+        """Disconnect the reader, because it is too slow or the node is stopping."""
         if not self.closed and self._request.channel is not None:
             self._request.channel.forceAbortClient()
         self._close()
 
     def _keep_alive(self) -> None:
         self._timer = self._reactor.callLater(KEEP_ALIVE_S, self._keep_alive)
-        if not self._full:
+        if not self._is_paused:
             self.send(b": still here\n\n")
 
     def _close(self) -> None:
@@ -107,11 +108,11 @@ class Stream:
     # The producer interface, which the request calls.
 
     def pauseProducing(self) -> None:
-        self._full = True
+        self._is_paused = True
 
     def resumeProducing(self) -> None:
-        self._full = False
-        while self._waiting and not self._full and not self.closed:
+        self._is_paused = False
+        while self._waiting and not self._is_paused and not self.closed:
             data = self._waiting.popleft()
             self._bytes -= len(data)
             self._request.write(data)
@@ -151,6 +152,8 @@ class Streams:
 
 
 class Events(Resource):
+    """The resource /events."""
+
     isLeaf = True
 
     def __init__(self, source: NodeSource, reactor: IReactorTime, admit: Callable[[Request], None]) -> None:
@@ -179,11 +182,11 @@ class Events(Resource):
                 stream.send(message(event, event["id"]))
 
         stream.stop = self._source.listen(send_event)
-        seen = request.getHeader(b"last-event-id") or b""
-        after = int(seen) if seen.isdigit() and len(seen) < 19 else 0
+        last_event_id = request.getHeader(b"last-event-id") or b""
+        after = int(last_event_id) if last_event_id.isdigit() and len(last_event_id) < 19 else 0
         recent = self._source.recent
         if recent and after > recent[-1]["id"]:
-            after = 0  # the number is of another life of this node
+            after = 0  # the ID is from an earlier process of this node
         for event in recent:
             if event["id"] > after:
                 send_event(event)

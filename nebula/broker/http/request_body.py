@@ -19,7 +19,7 @@ from nebula.broker.kafka.request_memory import RequestMemory
 
 SMALL_BODY_BYTES = 64 << 10
 """A body up to this size never waits."""
-COPIES = 6
+MEMORY_PER_BODY_BYTE = 6
 """The memory of a request in multiples of its body: the body, its parsed records, their batches, and the response."""
 GZIP_RATIO = 20
 """The assumed growth of a compressed body."""
@@ -55,7 +55,7 @@ async def reading_body(request: Request, memory: RequestMemory, reactor: IReacto
         return
     body = _SpooledBody(reactor)
     try:
-        if not memory.admit(body, COPIES * size):
+        if not memory.admit(body, MEMORY_PER_BODY_BYTE * size):
             await body.has_memory
         yield None if file.closed else file.read()
     finally:

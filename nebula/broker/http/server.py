@@ -1,4 +1,4 @@
-"""HttpServer: the small site beside a node, attached to its start and stop."""
+"""HttpServer: a node's HTTP port, with its limits, its access checks and its routes."""
 
 from __future__ import annotations
 
@@ -67,11 +67,11 @@ class Page(Resource):
 
     def render_GET(self, request: Request) -> int:
         """Respond once the body is known, unless the client has disconnected."""
-        gone: list[Failure] = []
-        request.notifyFinish().addErrback(gone.append)
+        disconnected: list[Failure] = []
+        request.notifyFinish().addErrback(disconnected.append)
 
         def answer(outcome: PageResource) -> None:
-            if gone:
+            if disconnected:
                 return
             status, kind, body = outcome
             request.setResponseCode(status)
@@ -116,7 +116,7 @@ ABSOLUTE_FORM = re.compile(rb"https?://([^/?#]*)/?(.*)", re.IGNORECASE)
 class SmallRequest(Request):
     """A request with a size limit. Twisted would otherwise write a large body to disk before any check."""
 
-    _taken = 0
+    _received_bytes = 0
 
     def gotLength(self, length: int | None) -> None:
         """Refuse a body that is too large before it is sent, if the client waits for "100 Continue"."""
@@ -149,11 +149,13 @@ class SmallRequest(Request):
             self.setHeader(b"vary", b"origin")
             if self.method == b"OPTIONS":  # a preflight request, which never has credentials
                 return self._answer_preflight()
-        if self._taken > MAX_BODY_BYTES:
+        if self._received_bytes > MAX_BODY_BYTES:
             return send(self, 413, TOO_LARGE)
-        if channel.transport.factory.overloaded and self.path not in OPEN:
+        if channel.transport.factory.overloaded and self.path not in PUBLIC_PATHS:
             return self._answer_overloaded()
-        proof = site.prove(*credentials_of(self)) if self.path not in OPEN and not site.sends_on(self) else None
+        proof = (
+            site.prove(*credentials_of(self)) if self.path not in PUBLIC_PATHS and not site.requires_tls(self) else None
+        )
         if proof is None:
             super().process()
             return
@@ -178,10 +180,10 @@ class SmallRequest(Request):
         """Receive a chunk of the body. An oversized body is read and discarded, because most clients read no response
         before they finish.
         """
-        self._taken += len(data)
-        if self._taken <= MAX_BODY_BYTES:
+        self._received_bytes += len(data)
+        if self._received_bytes <= MAX_BODY_BYTES:
             super().handleContentChunk(data)
-        elif self._taken > MAX_DISCARDED_BYTES and self.channel is not None:
+        elif self._received_bytes > MAX_DISCARDED_BYTES and self.channel is not None:
             self.channel.forceAbortClient()
 
 
@@ -193,7 +195,7 @@ class QuietSite(Site):
     """Returns whether the port also accepts TLS."""
     check: Callable[[str, str, bool], object] = staticmethod(lambda _authorization, _host, _whole: None)
     """Takes an `Authorization` header and an address, and fails if that client may not see the pages or,
-    if the third argument is true, the pages in WHOLE."""
+    if the third argument is true, the pages in CLUSTER_WIDE_PATHS."""
     prove: Callable[[str, str], Deferred[None] | None] = staticmethod(lambda _authorization, _host: None)
     """Verifies the password in an `Authorization` header, before `check` and the console look up the user."""
 
@@ -208,26 +210,29 @@ class QuietSite(Site):
     def log(self, request: object) -> None:
         """Log nothing: there is a scrape every few seconds, and a path may contain anything."""
 
-    def sends_on(self, request: Request) -> bool:
+    def requires_tls(self, request: Request) -> bool:
         """Whether the request must be repeated over TLS."""
-        return request.path not in OPEN and self.has_tls() and is_in_clear(request)
+        return request.path not in PUBLIC_PATHS and self.has_tls() and is_plaintext_in_transit(request)
 
     def admit(self, request: Request) -> None:
         """Check the credentials of a request from another machine.
 
         :raises NebulaError: they are invalid, or lack an ACL.
         """
-        if request.path not in OPEN and not is_loopback(getattr(request.getHost(), "host", "")):
-            self.check(*credentials_of(request), [*(request.prepath or ()), *(request.postpath or ()), b""][0] in WHOLE)
+        if request.path not in PUBLIC_PATHS and not is_loopback(getattr(request.getHost(), "host", "")):
+            self.check(
+                *credentials_of(request),
+                [*(request.prepath or ()), *(request.postpath or ()), b""][0] in CLUSTER_WIDE_PATHS,
+            )
 
     def getResourceFor(self, request: Request) -> Any:
         """Return the resource, or a refusal if the Host header is foreign or a remote client must authenticate."""
         if not (request.method + request.uri).isascii():  # Twisted fails while reporting such requests
             return RefusalPage(lambda: NO_ASCII)
-        if not is_own(request):
+        if not has_own_host_name(request):
             return RefusalPage(lambda: FOREIGN)
-        if self.sends_on(request):
-            sent, hint = sent_on(request)
+        if self.requires_tls(request):
+            sent, hint = plaintext_response(request)
             return RefusalPage(lambda: (sent, TEXT, hint.encode()))
         if request.path.startswith(b"/topics/") and EVENTS.encode() in (request.getHeader(b"accept") or b""):
             # `RestService` authenticates it, and knows when to ask for a retry instead.
@@ -242,15 +247,15 @@ class QuietSite(Site):
         return super().getResourceFor(request)
 
 
-OPEN = (b"/healthz", b"/readyz")
+PUBLIC_PATHS = (b"/healthz", b"/readyz")
 """The paths for load balancers and supervisors. They reveal no topic names."""
-WHOLE = (b"events",)
+CLUSTER_WIDE_PATHS = (b"events",)
 """The paths that reveal all topics and groups, and so need an ACL. Scraping metrics needs only authentication."""
 NO_ASCII = 400, TEXT, b"an address has ASCII letters, and %XX for all others\n"
 FOREIGN = 421, TEXT, b"this node answers here to localhost, to addresses, and to this machine's name\n"
 
 
-def is_own(request: Request) -> bool:
+def has_own_host_name(request: Request) -> bool:
     """Whether the request uses one of the node's own host names.
 
     A web page can point its own name at 127.0.0.1 and then read what is served there (DNS rebinding). So on loopback,
@@ -294,7 +299,7 @@ class HttpServer(NodeService):
         :param aside: calls a function with arguments outside the reactor thread.
         """
         self._source = source
-        self._aside = aside
+        self._in_thread = aside
         self._metrics_by = metrics_by
         self._listen = listen
         self.port: IListeningPort | None = None
@@ -324,10 +329,10 @@ class HttpServer(NodeService):
         return root
 
     async def _metrics(self) -> PageResource:
-        """The text is made on another thread: with five thousand partitions that takes a fifth of a second."""
-        taken = MetricsSnapshot(self._metrics_by)
-        await taken.take(self._source, TimedPace(Turns(self.connections.reactor)))
-        return 200, CONTENT_TYPE_LATEST.encode(), await self._aside(render, taken)
+        """Render the metrics on another thread, because that takes 0.2 s for 5,000 partitions."""
+        snapshot = MetricsSnapshot(self._metrics_by)
+        await snapshot.take(self._source, TimedPace(Turns(self.connections.reactor)))
+        return 200, CONTENT_TYPE_LATEST.encode(), await self._in_thread(render, snapshot)
 
     def _health(self) -> PageResource:
         problem = self._source.alive()
@@ -358,7 +363,7 @@ class HttpServer(NodeService):
         return DeferredList(waits)
 
 
-# Requests that cross a network without TLS, though the node has it. Passwords and records must not be read on the way.
+# Plaintext requests to a node that has TLS. Passwords and records must not be readable in transit.
 
 HOST = re.compile(r"[\w.-]+(:\d{1,5})?|\[[0-9a-fA-F:.%]+\](:\d{1,5})?", re.ASCII)
 """The valid forms of a Host header."""
@@ -369,13 +374,13 @@ def host_of(request: Request) -> str:
     return (request.getHeader(b"host") or b"").decode("latin-1")
 
 
-def is_in_clear(request: Request) -> bool:
+def is_plaintext_in_transit(request: Request) -> bool:
     """Whether the request could be read in transit."""
     local_address = getattr(request.getHost(), "host", "")
     return not request.isSecure() and is_address(local_address) and not is_loopback(local_address)
 
 
-def sent_on(request: Request) -> tuple[int, str]:
+def plaintext_response(request: Request) -> tuple[int, str]:
     """The status and text for a plaintext request. A browser that sent no credentials is redirected to TLS on the same
     port.
 
@@ -411,10 +416,10 @@ class PacedResponse(PacedSender):
 
     async def send(self, reply: HttpReply) -> None:
         request, body = self._request, reply.body
-        usual = {"content-type": reply.kind, "cache-control": "no-store", "x-content-type-options": "nosniff"}
+        default_headers = {"content-type": reply.kind, "cache-control": "no-store", "x-content-type-options": "nosniff"}
         if not self._disconnected:
             request.setResponseCode(reply.status)
-            for name, value in {**usual, **reply.headers}.items():
+            for name, value in {**default_headers, **reply.headers}.items():
                 request.setHeader(name, value)
             if reply.kind == EVENTS:
                 stream_headers(request)

@@ -18,8 +18,8 @@ MAX_GZIP_MEMBERS = 128
 EVENTS = "text/event-stream"
 Query = Mapping[str, list[str]]
 """The parameters of a request, by name."""
-Tell = Callable[[str, str, Mapping[str, object]], object]
-"""Takes a message of a stream: its name, its place in the events (or nothing), and its data."""
+SendMessage = Callable[[str, str, Mapping[str, object]], object]
+"""Sends a message on a stream. It takes the name, the position in the events (or an empty string), and the data."""
 
 
 class RecordRequestRefused(NebulaError):
@@ -56,6 +56,8 @@ def parse_query(uri: bytes, errors: str = "replace") -> dict[str, list[str]]:
 
 
 class HttpCall(NamedTuple):
+    """An HTTP request to the records API or the schema registry."""
+
     method: str
     path: list[str]
     query: Query
@@ -117,10 +119,14 @@ def _gunzip(data: bytes) -> bytes:
 
 
 class HttpReply(NamedTuple):
+    """The response to an `HttpCall`."""
+
     status: int
     kind: str
     body: bytes | AsyncGenerator[bytes, None]
-    """If its pieces end with an error, the connection is cut: so the client knows that it has not got everything."""
+    """The body. If a generator raises an error, the connection is aborted, so that the client knows that it is
+    incomplete.
+    """
     headers: Mapping[str, str] = {}
 
 

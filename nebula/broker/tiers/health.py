@@ -118,7 +118,8 @@ class TierHealth:
             yield from self._partition_problems(partition)
         for folder in sorted(self.unknown - state.tiered):
             text = f"{self.url}/{cluster_prefix(self._identity.cluster)}/{folder} belongs to no topic of this cluster."
-            action = f"Nebula never deletes it. Read it with {self._restore_command(folder)}, or delete it if you do not need it."
+            command = self._restore_command(folder)
+            action = f"Nebula never deletes it. Read it with {command}, or delete it if you do not need it."
             yield TierProblem(folder, text, action)
 
     def keys_problems(self) -> Iterator[TierProblem]:

@@ -79,7 +79,7 @@ class DownloadTests(SynchronousTestCase):
 
     def test_a_field_that_comes_late(self) -> None:
         """If this failed, a field that the first records do not have would be lost."""
-        self.patch(downloads, "SAMPLE", 3)
+        self.patch(downloads, "SAMPLE_RECORDS", 3)
         rows = table(*[b'{"id": 1}'] * 3, b'{"id": 2, "new": "x"}', b"plain")
         self.assertEqual(len(rows), 5)
         self.assertEqual([row["other fields"] for row in rows[-3:]], ["", '{"value.new": "x"}', '{"value": "plain"}'])

@@ -2,7 +2,7 @@
 
 from twisted.internet.defer import Deferred
 
-from nebula.broker.http.request_body import COPIES
+from nebula.broker.http.request_body import MEMORY_PER_BODY_BYTE
 from nebula.broker.http.server import HttpServer
 from nebula.broker.http.source import json_reply
 from nebula.broker.kafka.request_memory import RequestMemory
@@ -18,7 +18,7 @@ class RequestBodyTests(SiteCase):
 
     def setUp(self):
         super().setUp()
-        self.memory, self.sizes, self.replies = RequestMemory(self.clock, COPIES * SIZE), [], []
+        self.memory, self.sizes, self.replies = RequestMemory(self.clock, MEMORY_PER_BODY_BYTE * SIZE), [], []
         self.server = HttpServer(self.node, None, self.clock, rest=self.handle, request_memory=lambda: self.memory)
         self.addCleanup(self.server.stopService)
 

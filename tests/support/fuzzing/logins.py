@@ -14,7 +14,7 @@ from scramp import ScramClient, ScramMechanism
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
 from twisted.python.failure import Failure
 
-from nebula.broker.http.console.search import asked
+from nebula.broker.http.console.search import parse_search
 from nebula.broker.http.console.tables import page_of
 from nebula.broker.kafka.auth.bearer import BearerExchange, Verifier
 from nebula.broker.kafka.auth.exchange import AuthenticatedUser, CredentialsRejected, Reply
@@ -116,7 +116,7 @@ def _question(data: bytes) -> None:
     """The parameters of a search and of a table, as a URL has them."""
     query = parse_qs(data.decode("latin-1"))
     page_of([], 0, query)
-    asked(query, 3, 1_000_000)
+    parse_search(query, 3, 1_000_000)
 
 
 LOGINS = {

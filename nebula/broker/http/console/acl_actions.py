@@ -14,7 +14,7 @@ from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation
 from nebula.errors.permissions import user_name
 
 DENY, ALLOW = 2, 3
-"""Kafka's numbers."""
+"""The ACL permission types of Kafka's protocol."""
 
 
 def rule_of(body: ActionBody) -> Rule:
@@ -44,12 +44,12 @@ class Granter:
         self._internal_calls = internal_calls
         self._check = check
 
-    async def add(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def add(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule = rule_of(body)
         if rule in self._snapshot.state.access.acls.rules:
             raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
-        if doing:
+        if execute:
             row = {
                 "principal": rule.principal,
                 "host": rule.host,
@@ -61,17 +61,18 @@ class Granter:
             }
             await self._internal_calls.run("CreateAcls", {"creations": [row]}, reader, "results")
         return ActionOutcome(
-            f"{'Added' if doing else 'This would be added'}: {describe_rule(rule)}.", _rule_command("add", rule, True)
+            f"{'Added' if execute else 'This would be added'}: {describe_rule(rule)}.",
+            _rule_command("add", rule, exact=True),
         )
 
-    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
-        """Remove a rule, and no other that is like it."""
+    async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        """Remove exactly this ACL, and no similar one."""
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule, acls = rule_of(body), self._snapshot.state.access.acls
         if rule not in acls.rules:
             raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)
-        alike = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
-        if doing:
+        similar = acls.listed(Filter(rule.principal, None, rule.operation, rule.resource, Pattern.ANY, rule.name))
+        if execute:
             row = {
                 "principal_filter": rule.principal,
                 "host_filter": rule.host,
@@ -82,17 +83,18 @@ class Granter:
                 "permission_type": ALLOW if rule.allow else DENY,
             }
             await self._internal_calls.run("DeleteAcls", {"filters": [row]}, reader, "filter_results")
-        said = "Removed" if doing else "This would be removed"
-        return ActionOutcome(f"{said}: {describe_rule(rule)}.", _rule_command("remove", rule, len(alike) > 1))
+        verb = "Removed" if execute else "This would be removed"
+        return ActionOutcome(f"{verb}: {describe_rule(rule)}.", _rule_command("remove", rule, len(similar) > 1))
 
 
-def _rule_command(do: str, rule: Rule, exact: bool) -> str:
-    """The command that does it. `exact`: it must name all that the rule says."""
-    line = ["nebula", "acl", do, user_name(rule.principal), words(rule.operation.name), words(rule.resource.name)]
+def _rule_command(action: str, rule: Rule, exact: bool) -> str:
+    """The equivalent `nebula acl` command. With `exact`, it includes the pattern, permission type and host."""
+    line = ["nebula", "acl", action, user_name(rule.principal), words(rule.operation.name), words(rule.resource.name)]
     line += [rule.name] if rule.resource is not Resource.CLUSTER else []
     if exact:
-        line += ["--prefix"] * (rule.pattern is Pattern.PREFIXED) + ["--deny"] * (not rule.allow)
+        line += ["--prefix"] if rule.pattern is Pattern.PREFIXED else []
+        line += [] if rule.allow else ["--deny"]
         line += ["--host", rule.host] if rule.host != ANYWHERE else []
-    if do == "remove":
-        line += ["--exact"] * exact + ["--yes"]
+    if action == "remove":
+        line += ["--exact", "--yes"] if exact else ["--yes"]
     return shlex.join(line)

@@ -55,9 +55,9 @@ class LocalTransactions(TypedDict):
     """One node's open transactions. Each row begins with the transaction's age in seconds."""
 
     coordinated: list[tuple[float, int, str, str, float]]
-    """The producer's number, the transactional id, the state, the timeout."""
+    """Age, producer ID, transactional ID, state and timeout."""
     held: list[tuple[float, int, str, int]]
-    """The producer's number, a topic and a partition."""
+    """Age, producer ID, topic and partition."""
 
 
 @peer_call("past", READ_ONLY, since=SECOND, timeout_s=5.0)
@@ -67,7 +67,7 @@ def read_event_archive(since_ms: int, until_ms: int, /) -> ArchivedPeriod:
 
 @peer_call("span", READ_ONLY, NotHere, CorruptLog, NotLocal, since=SECOND)
 def find_time_range(topic: str, partition: int, from_ms: int, to_ms: int, /) -> tuple[Offset, Offset, int]:
-    """The offsets between which the records of a time range are, and how many bytes one takes."""
+    """The first and the end offset of a time range, and the average size of a record in bytes."""
 
 
 @peer_call("look", READ_ONLY, NotHere, BadRequest, since=SECOND)

@@ -34,43 +34,43 @@ class ClusterHandlers:
         self._snapshot = snapshot
         self._health = health
 
-    def _node(self, seen: NodeAssessment) -> NodeRow:
-        name, up = seen.name, seen.state == "up"
+    def _node(self, assessment: NodeAssessment) -> NodeRow:
+        name, up = assessment.name, assessment.state == "up"
         return {
             "node": name,
             "id": self._snapshot.id_of(name),
-            "state": seen.state,
-            "since": seen.since,
+            "state": assessment.state,
+            "since": assessment.since,
             "age_s": self._snapshot.age(name),
-            "todo": None if up else missing_nodes_advice([seen]),
-            "drained": seen.drained,
-            **(self._numbers(seen) if up else UNKNOWN),
+            "todo": None if up else missing_nodes_advice([assessment]),
+            "drained": assessment.drained,
+            **(self._numbers(assessment) if up else UNKNOWN_NUMBERS),
         }
 
-    def _numbers(self, seen: NodeAssessment) -> NodeNumbers:
+    def _numbers(self, assessment: NodeAssessment) -> NodeNumbers:
         """The figures that a reachable node reports."""
-        name, snapshot = seen.name, self._snapshot
-        news, rate = snapshot.nodes[name], snapshot.rate(node=name)
-        now = news.gauges
-        turns, longest = now.get("long_turns", (None, None))
+        name, snapshot = assessment.name, self._snapshot
+        node_snapshot, rate = snapshot.nodes[name], snapshot.rate(node=name)
+        gauges = node_snapshot.gauges
+        turns, longest = gauges.get("long_turns", (None, None))
         return {
-            "version": news.facts["version"],
-            "kernel": news.facts.get("kernel"),
-            "kernel_reason": news.facts.get("kernel_reason"),
-            "fast_path": news.facts.get("fast_path") or None,
-            "fast_path_disabled": news.facts.get("fast_path_disabled"),
-            "ready": now["ready"],
+            "version": node_snapshot.facts["version"],
+            "kernel": node_snapshot.facts.get("kernel"),
+            "kernel_reason": node_snapshot.facts.get("kernel_reason"),
+            "fast_path": node_snapshot.facts.get("fast_path") or None,
+            "fast_path_disabled": node_snapshot.facts.get("fast_path_disabled"),
+            "ready": gauges["ready"],
             "leads": snapshot.totals.leads[name],
-            "replicas": len(news.replicas) - len(news.replicas.keys() & snapshot.internal()),
-            "disk_used": seen.disk_used,
-            "disk_free_bytes": now["disk_free"],
-            "disk_full": now["disk_full"],
-            "log_bytes": sum(map(attrgetter("nbytes"), news.replicas.values())),
+            "replicas": len(node_snapshot.replicas) - len(node_snapshot.replicas.keys() & snapshot.internal()),
+            "disk_used": assessment.disk_used,
+            "disk_free_bytes": gauges["disk_free"],
+            "disk_full": gauges["disk_full"],
+            "log_bytes": sum(map(attrgetter("nbytes"), node_snapshot.replicas.values())),
             "long_turns": turns,
             "longest_turn": longest,
-            "sync_ms": percentile_ms(news.sync_counts()),
-            "stall_ms": now["stall_ms"],
-            "clients": now["clients"],
+            "sync_ms": percentile_ms(node_snapshot.sync_counts()),
+            "stall_ms": gauges["stall_ms"],
+            "clients": gauges["clients"],
             "published_per_s": per_s(rate, 0),
             "read_per_s": per_s(rate, 2),
             "may_stop": not snapshot.totals.needed[name],
@@ -79,47 +79,51 @@ class ClusterHandlers:
     def nodes(self) -> NodesResponse:
         rows = []
         partitions = [info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions]
-        here = Counter(chain.from_iterable(info.goal for info in partitions))
+        assigned = Counter(chain.from_iterable(info.goal for info in partitions))
         moving = (info for info in partitions if info.target)
         leaving = Counter(name for info in moving for name in info.replicas if name not in info.target)
-        for seen in self._health.assess_nodes():
-            news = self._snapshot.nodes[seen.name]
-            about = news.facts if seen.state == "up" else None
+        for assessment in self._health.assess_nodes():
+            node_snapshot = self._snapshot.nodes[assessment.name]
+            facts = node_snapshot.facts if assessment.state == "up" else None
             row: NodeDetails = {
-                **self._node(seen),
-                "address": about and about["address"],
-                "client_addresses": about and about["client_addresses"],
-                "python": about and about["python"],
-                "started": about and about["started"],
-                "settings": about and about["settings"],
-                "memory_bytes": news.gauges["memory"] if about else None,
-                "partitions": here[seen.name],
-                "leaving": leaving[seen.name],
+                **self._node(assessment),
+                "address": facts and facts["address"],
+                "client_addresses": facts and facts["client_addresses"],
+                "python": facts and facts["python"],
+                "started": facts and facts["started"],
+                "settings": facts and facts["settings"],
+                "memory_bytes": node_snapshot.gauges["memory"] if facts else None,
+                "partitions": assigned[assessment.name],
+                "leaving": leaving[assessment.name],
             }
             rows.append(row)
-        return {"nodes": rows, "differ": self._differ()}
+        return {"nodes": rows, "differ": self._differing_settings()}
 
-    def _differ(self) -> list[DifferentSetting]:
+    def _differing_settings(self) -> list[DifferentSetting]:
         """Settings that should be the same on all nodes, and are not."""
-        known = {name: self._snapshot.nodes[name].facts["all"] for name in sorted(self._snapshot.reporting)}
-        names = sorted({setting for settings in known.values() for setting in settings})
+        by_node = {name: self._snapshot.nodes[name].facts["all"] for name in sorted(self._snapshot.reporting)}
+        names = sorted({setting for settings in by_node.values() for setting in settings})
         rows = (
-            (ALIASES.get(setting, setting), {name: settings.get(setting) for name, settings in known.items()})
+            (ALIASES.get(setting, setting), {name: settings.get(setting) for name, settings in by_node.items()})
             for setting in names
         )
         return [{"setting": setting, "values": values} for setting, values in rows if len({*values.values()}) > 1]
 
     def cluster(self) -> ClusterHealth:
         """The overview."""
-        seen, snapshot = self._health.assess_nodes(), self._snapshot
+        assessments, snapshot = self._health.assess_nodes(), self._snapshot
         problems, lost = self._health.problems(), self._health.lost()
         states, rate = snapshot.totals.states, snapshot.rate()
-        acks = [news.histograms["ack"] for news in snapshot.nodes.values() if "ack" in news.histograms]
+        acks = [
+            node_snapshot.histograms["ack"]
+            for node_snapshot in snapshot.nodes.values()
+            if "ack" in node_snapshot.histograms
+        ]
         return {
-            "verdict": self._health.verdict(seen, problems, lost),
+            "verdict": self._health.verdict(assessments, problems, lost),
             "troubles": problems,
             "lost": lost,
-            "nodes": [self._node(node) for node in seen],
+            "nodes": [self._node(node) for node in assessments],
             "partitions": {
                 "total": sum(
                     len(topic.partitions)
@@ -140,5 +144,5 @@ class ClusterHandlers:
         }
 
 
-UNKNOWN = cast(NodeNumbers, dict.fromkeys(NodeNumbers.__annotations__))
-"""The numbers of a node that is not heard."""
+UNKNOWN_NUMBERS = cast(NodeNumbers, dict.fromkeys(NodeNumbers.__annotations__))
+"""The figures of an unreachable node: all are None."""

@@ -67,7 +67,7 @@ from nebula.broker.http.console.responses.paths import ApiDetailPages, ApiPages,
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.responses.topics import TopicResponse, TopicsResponse
 from nebula.broker.http.console.schedules import ScheduleHandlers
-from nebula.broker.http.console.search import Search, asked
+from nebula.broker.http.console.search import Search, parse_search
 from nebula.broker.http.console.tables import (
     ROWS,
     BadRequest,
@@ -86,7 +86,7 @@ from nebula.broker.http.console.timelines import (
 from nebula.broker.http.console.topics import TopicHandlers, no_topic
 from nebula.broker.http.console.transaction_actions import TransactionAborter
 from nebula.broker.http.console.transactions import transactions
-from nebula.broker.http.source import Query, Tell
+from nebula.broker.http.source import Query, SendMessage
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.auth.authorizer import Authorizer
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
@@ -166,7 +166,7 @@ class Console(NodeService):
         group_details = GroupDetails(cluster, settings, calls, wall_ms)
         tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
         internal_calls = InternalCalls(cluster, self._clock, kafka)
-        self._answers = PathHandlers(
+        self._path_handlers = PathHandlers(
             snapshot=self._snapshot,
             events=events,
             links=links,
@@ -185,7 +185,7 @@ class Console(NodeService):
             failures=FailureHandlers(failures, authorizer, settings.console_values),
             jobs=JobLister(cluster, internal_calls, authorizer, self._clock, settings.console_values),
         )
-        self._followers = LiveStreams(events, self._answer)
+        self._streams = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
         self._searches = 0
         run_console_request.serve(calls, internal_calls.here)
@@ -194,7 +194,7 @@ class Console(NodeService):
 
     async def _update_streams(self) -> bool:
         await self._events.settle_in_slices(self._turns.next)
-        return await self._followers.send_updates()
+        return await self._streams.send_updates()
 
     def _serve_reports(self, reporter: NodeReporter, group_reports: GroupReports) -> None:
         calls = self._calls
@@ -250,7 +250,7 @@ class Console(NodeService):
         return with_retries(self._clock, lambda: self._calls.ask(name, transfer_leaderships))
 
     def _span(self, topic: str, index: int, from_ms: int, to_ms: int) -> Awaitable[tuple[Offset, Offset, int]]:
-        """Where the records of a time range are, as the leader of their partition has it."""
+        """Ask a partition's leader for the offsets of a time range, and the average size of a record."""
         cluster = self._cluster
 
         def ask() -> Deferred[tuple[Offset, Offset, int]]:
@@ -274,13 +274,13 @@ class Console(NodeService):
     def _me(self, reader: Caller) -> ReaderResponse:
         """Describe the console's user, and how that user's programs connect."""
         settings, nodes = self._settings, self._snapshot.nodes.values()
-        own = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
+        has_own_tls = settings.listen_clients[0].startswith(("ssl:", "tls:")) if settings.listen_clients else False
         topics, groups = (self._readers.sees_any(reader, kind) for kind in (Resource.TOPIC, Resource.GROUP))
         return {
             **self._permissions_of(reader),
             "sees_topics": topics,
             "sees_groups": groups,
-            "tls": own or (self._identity.auth_required and settings.client_tls == "auto"),
+            "tls": has_own_tls or (self._identity.auth_required and settings.client_tls == "auto"),
             "addresses": [address for node in nodes if node.facts for address in node.facts["client_addresses"][:1]],
         }
 
@@ -314,31 +314,29 @@ class Console(NodeService):
         if path[0] not in EARLY_PATHS:
             self._check_caught_up()
         with self._readers.without_suggestions(reader):
-            return await self._answers.answer(path, query, reader)
+            return await self._path_handlers.answer(path, query, reader)
 
     def _check_caught_up(self) -> None:
         """:raises BadRequest: this node has not caught up since its start, so it may lack topics, groups and ACLs."""
         if not self._cluster.caught_up:
             raise not_caught_up()
 
-    def follow(self, query: Query, after: str, reader: Caller) -> Callable[[Tell], Callable[[], None]]:
+    def follow(self, query: Query, after: str, reader: Caller) -> Callable[[SendMessage], Callable[[], None]]:
         """Return a function that starts a stream of events and watched responses. It takes the receiver, and returns a
         stop function.
 
         :raises BadRequest: a path cannot be watched.
         """
-        follower = LiveStream(
-            reader, after or query_text(query, "after"), query.get("kind", []), query.get("watch", [])
-        )
+        stream = LiveStream(reader, after or query_text(query, "after"), query.get("kind", []), query.get("watch", []))
 
-        def begin(tell: Tell) -> Callable[[], None]:
+        def begin(tell: SendMessage) -> Callable[[], None]:
             def send_if_permitted(name: str, event_id: str, data: Mapping[str, object]) -> None:
                 if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
-                    tell(name, event_id, data)  # events tell of all topics and groups
+                    tell(name, event_id, data)  # events reveal all topics and groups
 
-            follower.tell = send_if_permitted
-            self._rounds.fresh().addCallback(lambda _none: self._followers.add(follower))
-            return lambda: self._followers.remove(follower)
+            stream.tell = send_if_permitted
+            self._rounds.fresh().addCallback(lambda _none: self._streams.add(stream))
+            return lambda: self._streams.remove(stream)
 
         return begin
 
@@ -354,14 +352,16 @@ class Console(NodeService):
         if topic is None:
             with self._readers.without_suggestions(reader):
                 raise no_topic(name, self._snapshot)
-        search_request = asked(query, len(topic.partitions), self._wall_ms())
+        search_request = parse_search(query, len(topic.partitions), self._wall_ms())
         if self._searches >= MAX_SEARCHES:
             raise BadRequest(
                 f"{self._searches} searches are already running.", "Wait for one to finish, or stop one.", 503
             )
 
         def find_replica(index: int) -> NodeName:
-            self._readers.check(reader, Operation.READ, Resource.TOPIC, name)  # a live search may outlast the right
+            self._readers.check(
+                reader, Operation.READ, Resource.TOPIC, name
+            )  # a live search may outlast the permission
             here = self._searcher.has(name, index)
             leader = None if here else self._cluster.live_leader(topic.partitions[index].group)[0]
             return leader or self._cluster.me.node
@@ -377,7 +377,7 @@ class Console(NodeService):
             self._searches -= 1
 
     async def act(self, name: str, body: object, reader: Caller) -> ActionResponse:
-        """Change something, or tell what would change.
+        """Execute or preview an action.
 
         :raises BadRequest: this node's console changes nothing, the reader may not do that, or it cannot be done.
         """
@@ -409,7 +409,7 @@ class Console(NodeService):
         yield from job_operations(self.report, self._jobs)
 
     def stopping(self) -> None:
-        """Ask the other nodes no more."""
+        """Stop polling the other nodes."""
         self._rounds.stop()
 
 
@@ -486,7 +486,7 @@ class PathHandlers:
             "may": lambda query, _reader: permissions.may(query),
             "chaos": lambda _query, _reader: chaos.status(),
         }
-        self._things = self._detail_pages(schedules, tiers)
+        self._detail_handlers = self._detail_pages(schedules, tiers)
 
     def _detail_pages(self, schedules: ScheduleHandlers, tiers: TierHandlers) -> ApiDetailPages:
         return {
@@ -504,12 +504,12 @@ class PathHandlers:
         """
         await self._events.settle_in_slices(self._turns.next)
         page = cast(PageResponse[ResponseBody] | None, self._pages.get(path[0]))
-        thing = cast(ItemResponse[ResponseBody] | None, self._things.get(path[0]))
+        detail = cast(ItemResponse[ResponseBody] | None, self._detail_handlers.get(path[0]))
         if len(path) == 1 and page is not None:
             outcome = page(query, reader)
             answer = await outcome if isawaitable(outcome) else outcome
-        elif len(path) == 2 and thing is not None:
-            answer = await thing(path[1], query, reader)
+        elif len(path) == 2 and detail is not None:
+            answer = await detail(path[1], query, reader)
         else:
             hint = suggest_name(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
             raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
@@ -532,13 +532,13 @@ class PathHandlers:
         return response
 
     async def _group_rows(self, query: Query, reader: Caller, pace: Pace) -> GroupsResponse:
-        seen = partial(self._readers.sees, reader, Resource.GROUP)
-        return await self._groups.rows(query, seen, pace, await self._failures.letters_by_group())
+        may_see = partial(self._readers.sees, reader, Resource.GROUP)
+        return await self._groups.rows(query, may_see, pace, await self._failures.letters_by_group())
 
     async def _queue_notices(self, query: Query, reader: Caller) -> QueuesResponse:
-        seen = partial(self._readers.sees, reader, Resource.GROUP)
+        may_see = partial(self._readers.sees, reader, Resource.GROUP)
         letters, retries = await self._failures.letters_by_group(), await self._failures.retries_by_group()
-        return await self._groups.notices(query, seen, Pace(self._turns), letters, retries)
+        return await self._groups.notices(query, may_see, Pace(self._turns), letters, retries)
 
     async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
         is_current = query_text(query, "current") == "1"
@@ -563,7 +563,7 @@ class PathHandlers:
             "seen_from": snapshot.me,
             "version": __version__,
             **self._cluster.cluster(),
-            "history": sum_traffic(news.traffic_samples for news in snapshot.nodes.values()),
+            "history": sum_traffic(node_snapshot.traffic_samples for node_snapshot in snapshot.nodes.values()),
             "worst_lag": self._groups.worst(),
             "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
             "lately": self._events.recent_changes(),
@@ -591,12 +591,12 @@ def _within_page_time(turns: Turns, call: Deferred[T]) -> Deferred[T]:
 async def mirrors(statuses: MirrorStatuses, query: Query) -> MirrorsResponse:
     """All mirrors. With `brief` they have only partitions that need attention,
     because a page gets the response every second."""
-    found = await statuses()
+    all_statuses = await statuses()
     if query_text(query, "brief"):
-        for mirror in found:
+        for mirror in all_statuses:
             failing = [row for row in mirror["partitions"] if row["state"] in ("failing", "stopped")]
             mirror["partitions"] = sorted(failing, key=lambda row: row["state"] != "stopped")[:ROWS]
-    return {"mirrors": found}
+    return {"mirrors": all_statuses}
 
 
 async def mirrored(statuses: MirrorStatuses, query: Query) -> MirroredResponse:
@@ -631,17 +631,19 @@ class HistoryHandlers:
         at = round(now - 60 if at is None else at, 3)
         until = round(min(now, at + number(query, "seconds", 60, 1, MAX_PERIOD_S)), 3)
         names = list(self._snapshot.nodes)
-        pasts = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
-        kept = [past.kept_from for past in pasts.values() if past.kept_from is not None]
-        events = [event for past in pasts.values() for event in past.events]
+        archives = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
+        kept_from = [archive.kept_from for archive in archives.values() if archive.kept_from is not None]
+        events = [event for archive in archives.values() for event in archive.events]
         gaps: list[MemoryGap] = [
-            {"node": name, "from": gap[0], "until": gap[1]} for name, past in pasts.items() for gap in past.gaps
+            {"node": name, "from": gap[0], "until": gap[1]}
+            for name, archive in archives.items()
+            for gap in archive.gaps
         ]
         return {
             "at": at,
             "until": until,
-            "kept_from": min(kept, default=None),
-            "map": await self._map(pasts, pace),
+            "kept_from": min(kept_from, default=None),
+            "map": await self._map(archives, pace),
             "events": sorted(events, key=lambda event: event["ts"]),
             "gaps": gaps,
         }
@@ -657,25 +659,26 @@ class HistoryHandlers:
 
         return Deferred.fromCoroutine(ask())
 
-    async def _map(self, pasts: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapResponse:
+    async def _map(self, archives: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapResponse:
         """Two letters for each partition that there is now, as in /api/map."""
-        whole = all(past.led is not None for past in pasts.values())
+        is_complete = all(archive.led is not None for archive in archives.values())
         leaders: dict[tuple[str, int], str] = {}
-        for column, past in enumerate(pasts.values()):
-            for key in ((name, index) for name, indices in (past.led or {}).items() for index in indices):
+        for column, archive in enumerate(archives.values()):
+            for key in ((name, index) for name, indices in (archive.led or {}).items() for index in indices):
                 leaders[key] = SEVERAL if key in leaders else DIGITS[column % len(DIGITS)]
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(self._snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL:
                 row = [
-                    leaders.get((name, index), NOBODY if whole else UNHEARD) for index in range(len(topic.partitions))
+                    leaders.get((name, index), NOBODY if is_complete else UNHEARD)
+                    for index in range(len(topic.partitions))
                 ]
                 states = {NOBODY: LETTERS["leaderless"], UNHEARD: LETTERS["silent"], SEVERAL: LETTERS["disputed"]}
                 topics[name] = {
                     "leaders": "".join(row),
                     "states": "".join(states.get(each, LETTERS["ok"]) for each in row),
                 }
-        return {"nodes": list(pasts), "topics": topics}
+        return {"nodes": list(archives), "topics": topics}
 
 
 MAX_WATCHED_PATHS = 8
@@ -683,7 +686,7 @@ PathHandler = Callable[[list[str], Query, Caller], Awaitable[ResponseBody]]
 
 
 def split(path: str) -> tuple[list[str], Query]:
-    """The parts of a path below /api, and its parameters. :raises BadRequest: it is none."""
+    """The parts of a path below /api, and its parameters. :raises BadRequest: the path is not below /api."""
     parts = urlsplit(path)
     words = [unquote(word) for word in parts.path.split("/")]
     if words[:2] != ["", "api"] or len(words) < 3:
@@ -692,6 +695,8 @@ def split(path: str) -> tuple[list[str], Query]:
 
 
 class LiveStream:
+    """One subscriber's stream, with its position in the events and the responses that it watches."""
+
     def __init__(self, reader: Caller, event_id: str, kinds: list[str], watched: list[str]) -> None:
         """:param reader: the subscriber, whose usual ACLs apply.
         :param event_id: the position in the events at which to start. :param kinds: the kinds of event to send; all if
@@ -705,11 +710,11 @@ class LiveStream:
         self.reader = reader
         self._event_id = event_id
         self._kinds = frozenset(kinds)
-        self.tell: Tell = lambda _name, _event_id, _data: None
+        self.tell: SendMessage = lambda _name, _event_id, _data: None
         self.ended = False
-        self._known: dict[str, ResponseBody] = {}
+        self._last_responses: dict[str, ResponseBody] = {}
 
-    def news(self, events: MergedEvents, responses: dict[tuple[str, str, str], ResponseBody]) -> None:
+    def send_updates(self, events: MergedEvents, responses: dict[tuple[str, str, str], ResponseBody]) -> None:
         """Send the updates. Every watched response is sent each time, if only to confirm when it was still current."""
         for entry in events.after(self._event_id):
             if entry.event is None or not self._kinds or entry.event["kind"] in self._kinds:
@@ -719,14 +724,14 @@ class LiveStream:
         for path in self.watched:
             response = responses[path, self.reader.principal, self.reader.host]
             if "error" in response:
-                self._known.pop(path, None)
-                self._answered({"path": path, "error": response["error"]})
+                self._last_responses.pop(path, None)
+                self._send_response({"path": path, "error": response["error"]})
                 continue
-            changes = patch(self._known.get(path, {}), response)
-            self._known[path] = response
-            self._answered({"path": path, "patch": changes})
+            changes = patch(self._last_responses.get(path, {}), response)
+            self._last_responses[path] = response
+            self._send_response({"path": path, "patch": changes})
 
-    def _answered(self, response: WatchedResponse) -> None:
+    def _send_response(self, response: WatchedResponse) -> None:
         self.tell("answer", "", response)
 
 
@@ -744,38 +749,42 @@ class LiveStreams:
         self._answer = answer
         self._all: list[LiveStream] = []
 
-    def add(self, follower: LiveStream) -> None:
+    def add(self, stream: LiveStream) -> None:
         """Send a stream the current state, and from now on all updates, unless it has ended."""
-        if not follower.ended:
-            self._all.append(follower)
-            Deferred.fromCoroutine(self._news([follower])).addErrback(
+        if not stream.ended:
+            self._all.append(stream)
+            Deferred.fromCoroutine(self._send_updates_to([stream])).addErrback(
                 lambda failure: self.log.failure("the initial responses of a stream failed", failure)
             )
 
-    def remove(self, follower: LiveStream) -> None:
-        follower.ended = True
-        if follower in self._all:
-            self._all.remove(follower)
+    def remove(self, stream: LiveStream) -> None:
+        stream.ended = True
+        if stream in self._all:
+            self._all.remove(stream)
 
     async def send_updates(self) -> bool:
         """Send the streams the updates from the latest round of reports. Returns whether there are any streams."""
-        await self._news(list(self._all))
+        await self._send_updates_to(list(self._all))
         return bool(self._all)
 
-    async def _news(self, followers: list[LiveStream]) -> None:
+    async def _send_updates_to(self, streams: list[LiveStream]) -> None:
         self._events.settle()
         wanted = {
             (path, each.reader.principal, each.reader.host): (*what, each.reader)
-            for each in followers
+            for each in streams
             for path, what in each.watched.items()
         }
         responses = {key: await self._one(*what) for key, what in wanted.items()}
-        for follower in followers:
-            follower.news(self._events, responses)
+        for stream in streams:
+            stream.send_updates(self._events, responses)
 
     async def _one(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
         try:
             return await self._answer(path, query, reader)
-        except NebulaError as wrong:  # the topic was deleted, or its node is gone: the stream continues
-            error: ErrorText = {"code": wrong.code, "text": str(wrong), "todo": getattr(wrong, "remedy", None) or None}
-            return {"error": error}
+        except NebulaError as error:  # the topic was deleted, or its node is gone: the stream continues
+            error_text: ErrorText = {
+                "code": error.code,
+                "text": str(error),
+                "todo": getattr(error, "remedy", None) or None,
+            }
+            return {"error": error_text}

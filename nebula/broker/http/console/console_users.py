@@ -21,7 +21,7 @@ from nebula.broker.replicas.commit_budget import BudgetAccount
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 
 PLAIN = "PLAIN"
-"""The mechanism that does the same: the client sends its password."""
+"""The SASL mechanism that corresponds to HTTP's Basic authentication."""
 HTTP = "HTTP"
 """The mechanism name of console authentication in the audit log."""
 MAX_CACHED_CREDENTIALS = 1000
@@ -48,11 +48,11 @@ class NoConnection:
         """Do nothing: the connection has no other requests."""
 
     def max_response_bytes(self) -> int:
-        """Enough for everything that is asked here."""
+        """A limit that suffices for all of the console's requests."""
         return 1 << 20
 
     def abort(self) -> None:
-        """The HTTP connection continues."""
+        """Do nothing: the HTTP connection stays open."""
 
     end_soon = abort
 
@@ -63,7 +63,7 @@ def http_caller(principal: str, host: str) -> Caller:
 
 
 def _digest(authorization: str) -> bytes:
-    """A header's digest, which is remembered in its place: nobody is to find passwords in the memory."""
+    """The cache key of an Authorization header. It is a digest, so that no password stays in memory."""
     return sha256(authorization.encode()).digest()
 
 
@@ -74,10 +74,12 @@ class CredentialsRequired(BadRequest):
 
 
 class ConsoleUsers:
+    """Authenticates HTTP requests, caches the results, and checks the users' permissions."""
+
     def __init__(self, authorizer: Authorizer, authenticator: Authenticator) -> None:
         self._authorizer = authorizer
         self._authenticator = authenticator
-        self._known: dict[bytes, tuple[AuthenticatedUser, object]] = {}
+        self._verified: dict[bytes, tuple[AuthenticatedUser, object]] = {}
         """The user and the key that verified it (`Authenticator.key_of`), by the digest of an `Authorization`
         header."""
 
@@ -87,14 +89,14 @@ class ConsoleUsers:
 
         Returns None if there is nothing to verify. Failures count like those of Kafka clients.
         """
-        if not authorization or not self._authorizer.enabled or self._who(authorization) is not None:
+        if not authorization or not self._authorizer.enabled or self._cached_user(authorization) is not None:
             return None
 
         def proved(reply: Reply) -> None:
             if reply.proved is not None:
-                if len(self._known) >= MAX_CACHED_CREDENTIALS:
-                    self._known.clear()
-                self._known[_digest(authorization)] = reply.proved, self._authenticator.key_of(reply.proved, PLAIN)
+                if len(self._verified) >= MAX_CACHED_CREDENTIALS:
+                    self._verified.clear()
+                self._verified[_digest(authorization)] = reply.proved, self._authenticator.key_of(reply.proved, PLAIN)
                 self._authenticator.succeeded(host, HTTP, reply.proved.user)
 
         def failed(failure: Failure) -> None:
@@ -112,10 +114,10 @@ class ConsoleUsers:
             return None
         return maybeDeferred(self._authenticator.by_password, host, user, password).addCallbacks(proved, failed)
 
-    def _who(self, authorization: str) -> AuthenticatedUser | None:
+    def _cached_user(self, authorization: str) -> AuthenticatedUser | None:
         """The user who sends this header, if the password was checked and is still the user's,
         or the token has not ended."""
-        proved, key = self._known.get(_digest(authorization), (None, None))
+        proved, key = self._verified.get(_digest(authorization), (None, None))
         if proved is None or (proved.until_ms is not None and proved.until_ms <= self._authenticator.wall_ms()):
             return None
         return proved if self._authenticator.key_of(proved, PLAIN) == key else None
@@ -130,7 +132,7 @@ class ConsoleUsers:
         """
         if not self._authorizer.enabled:
             return http_caller(ANONYMOUS, host)
-        proved = self._who(authorization)
+        proved = self._cached_user(authorization)
         if proved is None and authorization and self._authenticator.lacks_acls:
             raise not_caught_up()
         if proved is None:
@@ -154,7 +156,7 @@ class ConsoleUsers:
         return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
 
     def check(self, reader: Caller, operation: Operation, resource: Resource, name: str) -> None:
-        """:raises BadRequest: the reader has not that right."""
+        """:raises BadRequest: the reader lacks this permission."""
         if not self._authorizer.may(reader, operation, resource, name):
             raise BadRequest(self._authorizer.denied(reader, operation, resource, name), "", 403)
 
@@ -163,9 +165,9 @@ class ConsoleUsers:
         """Suppress suggestions for misspelt names, for a reader who may not see everything."""
         try:
             yield
-        except BadRequest as wrong:
-            if wrong.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
-                wrong.remedy = ""
+        except BadRequest as error:
+            if error.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
+                error.remedy = ""
             raise
 
     def check_path(self, reader: Caller, path: list[str]) -> None:

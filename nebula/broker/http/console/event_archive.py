@@ -1,5 +1,5 @@
-"""EventArchive: the node's events on disk, with a note each minute of what it leads.
-So they outlive the process, and the console can show the past.
+"""EventArchive: a node's events on disk, with a snapshot of its leaderships every minute. It outlasts the process, so
+that the console can show the past.
 
 Two files alternate and hold 8 MB together. Each line has a time, a letter and JSON: `b` the process begins, `e` an
 event, `s` what the node leads at that moment. The files are never synced, because the last seconds before a power
@@ -24,14 +24,14 @@ from nebula.broker.replicas.replica_manager import Replicas
 from nebula.model import NebulaError
 from nebula.storage.background import Background
 
-HALF = 4 << 20
-"""Bytes of one of the two files."""
-RESTORED = 256 << 10
-"""Bytes that are read at a start: more than the events take that are kept in memory."""
+MAX_FILE_BYTES = 4 << 20
+"""The size of each of the two files."""
+RESTORED_BYTES = 256 << 10
+"""The bytes that are read at startup, which hold more events than the node keeps in memory."""
 SNAPSHOT_S = 60.0
 MAX_EVENTS = 5_000
 """The maximum number of events in one history response. The rest of its period is a gap."""
-SLICE = 500
+LINES_PER_STEP = 500
 """Lines that are read before the reactor has its turn."""
 EVENT_TYPES = get_type_hints(Event) | {"ts": int | float}
 LedPartitions = dict[str, list[int]]
@@ -49,7 +49,7 @@ class ArchivedPeriod(NamedTuple):
 
 
 class EventArchive:
-    """One node's. `flush` is to be called every second, and `stop` at the end."""
+    """One node's archive. Call `flush` every second, and when the node stops."""
 
     def __init__(
         self,
@@ -60,29 +60,29 @@ class EventArchive:
         led: Callable[[], LedPartitions],
         wall_s: Callable[[], float],
     ) -> None:
-        """:param led: what this node leads now."""
+        """:param led: returns the partitions that this node leads."""
         self._path, self._old = path, f"{path}.old"
         self._background = background
         self._jobs = jobs
         self._led = led
         self._wall_s = wall_s
-        self._waiting: list[str] = []
-        self._noted_at = 0.0
-        events.restore(last_events(self._read(RESTORED).decode("utf-8", "replace").splitlines()))
-        self._note("b", {})
-        events.listen(lambda event: self._note("e", event))
+        self._pending_lines: list[str] = []
+        self._snapshot_at = 0.0
+        events.restore(last_events(self._read(RESTORED_BYTES).decode("utf-8", "replace").splitlines()))
+        self._append("b", {})
+        events.listen(lambda event: self._append("e", event))
 
-    def _note(self, kind: str, what: Mapping[str, object]) -> None:
-        self._waiting.append(f"{self._wall_s():.3f} {kind} {json.dumps(what, ensure_ascii=False)}\n")
+    def _append(self, kind: str, what: Mapping[str, object]) -> None:
+        self._pending_lines.append(f"{self._wall_s():.3f} {kind} {json.dumps(what, ensure_ascii=False)}\n")
 
     def flush(self) -> None:
-        """Write what has come since the last call."""
+        """Write the lines that were added since the last call."""
         now = self._wall_s()
-        if now - self._noted_at >= SNAPSHOT_S:
-            self._noted_at = now
-            self._note("s", self._led())
-        if self._waiting:
-            lines, self._waiting = self._waiting, []
+        if now - self._snapshot_at >= SNAPSHOT_S:
+            self._snapshot_at = now
+            self._append("s", self._led())
+        if self._pending_lines:
+            lines, self._pending_lines = self._pending_lines, []
             self._background.submit(lambda: self._write(lines), lambda _error: None)
 
     def _write(self, lines: list[str]) -> None:
@@ -92,11 +92,11 @@ class EventArchive:
             with open(descriptor, "ab") as file:
                 file.write("".join(lines).encode())
                 size = file.tell()
-            if size > HALF:
+            if size > MAX_FILE_BYTES:
                 os.replace(self._path, self._old)
 
-    def _read(self, max_bytes: int = 2 * HALF) -> bytes:
-        """The newest bytes of both files, at most so many."""
+    def _read(self, max_bytes: int = 2 * MAX_FILE_BYTES) -> bytes:
+        """The newest `max_bytes` of both files."""
         data = b""
         for path in (self._path, self._old):
             with suppress(OSError), open(path, "rb") as file:
@@ -113,23 +113,23 @@ class EventArchive:
             yield
             return (yield from past(lines + waiting, since_ms / 1000, until_ms / 1000))
 
-        def over(found: ArchivedPeriod | None, error: BaseException | None) -> None:
-            if found is not None:
-                done.callback(found)
+        def on_done(period: ArchivedPeriod | None, error: BaseException | None) -> None:
+            if period is not None:
+                done.callback(period)
             else:
                 done.errback(error or NebulaError("the node is stopping"))
 
-        waiting = list(self._waiting)
-        self._jobs.run(read(), over)
+        waiting = list(self._pending_lines)
+        self._jobs.run(read(), on_done)
         return done
 
 
 def led_by(replicas: Replicas) -> LedPartitions:
     """The partitions that a node leads."""
-    found: LedPartitions = {}
+    partitions: LedPartitions = {}
     for _group, (topic, index) in sorted(replicas.leading.items()):
-        found.setdefault(topic, []).append(index)
-    return found
+        partitions.setdefault(topic, []).append(index)
+    return partitions
 
 
 def parsed(line: str) -> tuple[float, str, str] | None:
@@ -171,11 +171,11 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
     gaps: list[tuple[float, float]] = []
     first = before = None
     known = -1
-    for number, line in enumerate(lines):  # what was noted before the last snapshot need not be understood
+    for number, line in enumerate(lines):  # lines before the last snapshot need not be decoded
         if " s {" in line[:24] and (row := parsed(line)) and row[0] <= since:
             known = number
     for number, line in enumerate(lines):
-        if number % SLICE == 0:
+        if number % LINES_PER_STEP == 0:
             yield
         row = parsed(line)
         if row is None:
@@ -197,7 +197,7 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
         elif at <= since and kind == "b":
             led = {}
         elif at <= since and kind == "e" and led is not None:
-            _follow(led, value)
+            _apply_event(led, value)
     if gaps and gaps[0][0] <= since:
         led = None
     found: LedPartitions | None = None if led is None else {}
@@ -207,7 +207,7 @@ def past(lines: list[str], since: float, until: float) -> Generator[None, None, 
     return ArchivedPeriod(found, events, gaps, first)
 
 
-def _follow(led: dict[tuple[str, int], None], event: Event) -> None:
+def _apply_event(led: dict[tuple[str, int], None], event: Event) -> None:
     """Apply an event to the set of partitions that are led."""
     topic, _, index = (event["group"] or "").rpartition("-")
     if event["kind"] == "raft" and topic and index.isdecimal():

@@ -34,7 +34,10 @@ PAGE_AGE_S = 0.5
 
 
 class FailureHandlers:
-    """A user who may describe a group gets its counts. Errors are contents of records, and need `read` on the topic."""
+    """The handlers for dead letters and retries.
+
+    A user who may describe a group gets its counts. Errors are contents of records, and need `read` on the topic.
+    """
 
     def __init__(self, counts: FailureCounts, authorizer: Authorizer, shows_values: bool) -> None:
         self._counts, self._may, self._shows_values = counts, authorizer.may, shows_values
@@ -42,19 +45,19 @@ class FailureHandlers:
 
     async def letters_by_group(self) -> Callable[[str], int | None]:
         """A function that gives a group's dead letters. It gives None for 0 if some partition is not counted."""
-        found, sums = await self._counts.dead_letters(None, ROUND_S), Counter[str]()
-        for each in found.counts:
+        letters, sums = await self._counts.dead_letters(None, ROUND_S), Counter[str]()
+        for each in letters.counts:
             sums[each.group] += each.letters
-        return lambda group: sums.get(group, None if found.uncounted else 0)
+        return lambda group: sums.get(group, None if letters.uncounted else 0)
 
     async def retries_by_group(self) -> dict[str, int | None]:
         return await self._counts.waiting_retries(ROUND_S)
 
     async def rows(self, query: Query, reader: Caller) -> FailuresResponse:
         """The groups that have dead letters or waiting retries."""
-        found, retries = await self._counts.dead_letters(None, 0.0), await self._counts.waiting_retries(0.0)
+        letters, retries = await self._counts.dead_letters(None, 0.0), await self._counts.waiting_retries(0.0)
         by_group: dict[str, list[LetterCount]] = {group: [] for group, count in retries.items() if count}
-        for each in found.counts:
+        for each in letters.counts:
             by_group.setdefault(each.group, []).append(each)
         rows: list[FailureRow] = [
             {
@@ -67,14 +70,14 @@ class FailureHandlers:
             if self._may(reader, Operation.DESCRIBE, Resource.GROUP, group)
         ]
         numbers, page = table(rows, "group", query)
-        expiring = [each for each in map(_expiring, found.topics) if each and self._sees(reader, each["topic"])]
-        return {**numbers, "rows": page, "uncounted": found.uncounted, "expiring": expiring}
+        expiring = [each for each in map(_expiring, letters.topics) if each and self._sees(reader, each["topic"])]
+        return {**numbers, "rows": page, "uncounted": letters.uncounted, "expiring": expiring}
 
     async def add_to(self, response: GroupResponse, reader: Caller, is_current: bool) -> None:
         """Add a group's failures to its description."""
         name, queue = response["group"], response["queue"]
-        found = await self._counts.dead_letters(name, 0.0 if is_current else PAGE_AGE_S)
-        topics = self._topics(found.counts, reader)
+        letters = await self._counts.dead_letters(name, 0.0 if is_current else PAGE_AGE_S)
+        topics = self._topics(letters.counts, reader)
         readable = {row["topic"] for row in topics if self._may(reader, Operation.READ, Resource.TOPIC, row["topic"])}
         if queue is None:
             retries = await self._counts.committed_retries(name)
@@ -82,10 +85,10 @@ class FailureHandlers:
             scheduled = None if queue["uncounted"] else await self._counts.scheduled_retries(name)
             retries = None if scheduled is None else scheduled + queue["delayed"]
         response["failures"] = {
-            "dead_letters": sum(each.letters for each in found.counts),
-            "uncounted": found.uncounted,
+            "dead_letters": sum(each.letters for each in letters.counts),
+            "uncounted": letters.uncounted,
             "topics": topics,
-            "errors": _errors(each for each in found.counts if self._shows_values and each.topic in readable),
+            "errors": _errors(each for each in letters.counts if self._shows_values and each.topic in readable),
             "waiting_retries": retries,
             "retry_errors": await self._retry_errors(name, reader) if retries != 0 and self._shows_values else [],
         }

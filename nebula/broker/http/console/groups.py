@@ -64,8 +64,12 @@ class GroupDetails:
         return {**defaults, **usual_configs(self._settings), **in_effect(own, self._cluster.state.cluster_configs)}
 
     def restrictions(self, group: str) -> RestrictionsRow:
-        found = QueueRestrictions.of(self._cluster.state.group_configs.get(group, {}), self.wall_ms())
-        return {"paused": found.paused, "paused_until_ms": found.paused_until_ms, "limits": found.describe_limits()}
+        restrictions = QueueRestrictions.of(self._cluster.state.group_configs.get(group, {}), self.wall_ms())
+        return {
+            "paused": restrictions.paused,
+            "paused_until_ms": restrictions.paused_until_ms,
+            "limits": restrictions.describe_limits(),
+        }
 
     def configs(self, group: str, protocol: str) -> list[ConfigRow]:
         own = self._cluster.state.group_configs.get(group, {})
@@ -82,40 +86,40 @@ class GroupHandlers:
         self._ask = ask
         self._details = details
 
-    def _all(self) -> Iterator[tuple[NodeName, GroupReport]]:
+    def _all_groups(self) -> Iterator[tuple[NodeName, GroupReport]]:
         """Each group with its coordinator."""
         for name in sorted(self._snapshot.reporting):
             for row in self._snapshot.nodes[name].groups.values():
                 yield name, row
 
     async def rows(
-        self, query: Query, seen: Callable[[str], bool], pace: Pace, letters: Callable[[str], int | None]
+        self, query: Query, may_see: Callable[[str], bool], pace: Pace, letters: Callable[[str], int | None]
     ) -> GroupsResponse:
-        """The list. `seen`: may the reader know of this group? `letters` gives a group's dead letters."""
-        mine = [
-            _row(name, report, letters(report["group"]))
-            async for name, report in pace.through(self._all(), 4)
-            if seen(report["group"])
+        """The list of groups. `may_see` returns whether the reader may see a group, and `letters` its dead letters."""
+        visible = [
+            _group_row(name, report, letters(report["group"]))
+            async for name, report in pace.through(self._all_groups(), 4)
+            if may_see(report["group"])
         ]
-        numbers, rows = table(mine, "group", query)
+        numbers, rows = table(visible, "group", query)
         return {**numbers, "rows": rows, "incomplete": self.incomplete()}
 
     async def notices(
         self,
         query: Query,
-        seen: Callable[[str], bool],
+        may_see: Callable[[str], bool],
         pace: Pace,
         letters: Callable[[str], int | None],
         retries: Mapping[str, int | None],
     ) -> QueuesResponse:
         """The groups that the overview names."""
         found: list[tuple[bool, int, str, str]] = []
-        async for _node, report in pace.through(self._all(), 10):
+        async for _node, report in pace.through(self._all_groups(), 10):
             name, is_queue = report["group"], report.get("protocol") == "share"
             dead, waiting = letters(name) or 0, retries.get(name) or 0
-            unattended = report["lag"] or 0 if is_queue and not report["members"] else 0
+            unattended = (report["lag"] or 0) if is_queue and not report["members"] else 0
             text = _notice(is_queue and self._details.restrictions(name)["paused"], unattended, waiting, dead)
-            if text and seen(name):
+            if text and may_see(name):
                 found.append((not unattended, -dead - waiting, name, text))
         rows: list[QueueNotice] = [{"group": name, "text": text} for _, _, name, text in sorted(found)]
         numbers, page = table(rows, "group", query, by="")
@@ -129,11 +133,13 @@ class GroupHandlers:
             return None
         partitions = snapshot.of_topic(topic)
         leaders = {health.leader for health in partitions}
-        late = sorted(
+        unreported = sorted(
             name for name in leaders if name and not (name in snapshot.reporting and snapshot.nodes[name].is_complete)
         )
-        if late:
-            return f"{' and '.join(late)} {'has' if len(late) == 1 else 'have'} not reported all groups yet."
+        if unreported:
+            return (
+                f"{' and '.join(unreported)} {'has' if len(unreported) == 1 else 'have'} not reported all groups yet."
+            )
         if any(health.state == "leaderless" for health in partitions):
             return "Some groups have no coordinator right now."
         return "Not all nodes have reported their groups yet." if None in leaders or not leaders else None
@@ -149,30 +155,32 @@ class GroupHandlers:
 
     async def readers(self, pace: Pace) -> dict[str, list[TopicReader]]:
         """The groups that read each topic."""
-        found: dict[str, list[TopicReader]] = {}
-        async for _name, row in pace.through(self._all(), 4):
+        by_topic: dict[str, list[TopicReader]] = {}
+        async for _name, row in pace.through(self._all_groups(), 4):
             for topic, lag in row["topics"].items():
                 records, seconds = lag or (None, None)
-                found.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
-        return found
+                by_topic.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
+        return by_topic
 
     def worst(self) -> WorstLag | None:
-        """The group that is latest; None if all are up to date.
+        """The group with the oldest unread record; None if no group lags.
 
-        Coordinators measure at different moments.
-        So of those that are about equally late, it is the one with most records.
+        Coordinators measure at different times. So among groups with a similar lag in seconds, the one with the most
+        records is chosen.
         """
-        late = [(row["lag"], row["group"], row["seconds"] or 0.0) for _name, row in self._all() if row["lag"]]
-        if not late:
+        lagging = [(row["lag"], row["group"], row["seconds"] or 0.0) for _name, row in self._all_groups() if row["lag"]]
+        if not lagging:
             return None
-        latest = max(seconds for _records, _group, seconds in late)
-        tolerance_s = min(MAX_LAG_AGE_ROUNDS * ROUND_S, latest / 2)
-        records, group, seconds = max(each for each in late if each[2] >= latest - tolerance_s)
+        max_seconds = max(seconds for _records, _group, seconds in lagging)
+        tolerance_s = min(MAX_LAG_AGE_ROUNDS * ROUND_S, max_seconds / 2)
+        records, group, seconds = max(each for each in lagging if each[2] >= max_seconds - tolerance_s)
         return {"group": group, "records": records, "seconds": seconds}
 
     def unmeasured(self) -> str | None:
-        """Says so if it is not known of some group how far it is behind."""
-        names = [row["group"] for _name, row in self._all() if row["lag"] is None and None in row["topics"].values()]
+        """A sentence that names the groups whose lag is not measured yet; None if there are none."""
+        names = [
+            row["group"] for _name, row in self._all_groups() if row["lag"] is None and None in row["topics"].values()
+        ]
         more = f" and {len(names) - 1:,} more" if len(names) > 1 else ""
         return f"The lag of {min(names)}{more} has not been measured yet." if names else None
 
@@ -182,34 +190,34 @@ class GroupHandlers:
         :raises BadRequest: there is no such group.
         """
         call = describe_group_now if current and self._snapshot.state.finalized(CURRENT_LAG) else describe_group
-        coordinator = next((node for node, row in self._all() if row["group"] == name), None)
-        is_silent, found = False, None
+        coordinator = next((node for node, row in self._all_groups() if row["group"] == name), None)
+        is_silent, report = False, None
         if coordinator is not None:
             try:
-                found = await self._ask(coordinator, call, name)
+                report = await self._ask(coordinator, call, name)
             except (PeerGone, TimeoutError):
                 is_silent = True
         others = sorted(self._snapshot.reporting - {coordinator}, reverse=True)
-        while found is None and others:  # the group, or its coordinator, may be newer than the snapshot
+        while report is None and others:  # the group, or its coordinator, may be newer than the snapshot
             coordinator = others.pop()
             try:
-                found = await self._ask(coordinator, call, name)
+                report = await self._ask(coordinator, call, name)
             except (NebulaError, TimeoutError) as error:
                 is_silent |= isinstance(error, TimeoutError)
-        if coordinator is None or found is None:
+        if coordinator is None or report is None:
             if is_silent or self._lacks_coordinator(name):
                 raise BadRequest(f"The coordinator of the group {name!r} is unavailable.", "Run `nebula doctor`.", 503)
-            known = (row["group"] for _name, row in self._all())
+            known = (row["group"] for _name, row in self._all_groups())
             raise BadRequest(f"There is no group {name!r}.", suggest_name(name, known), 404)
-        protocol = found.get("protocol", "classic")
+        protocol = report.get("protocol", "classic")
         return {
-            **found,
-            "held_up": found.get("held_up"),
-            "current": found.get("current", False),
-            "topics": list(found["topics"]),
+            **report,
+            "held_up": report.get("held_up"),
+            "current": report.get("current", False),
+            "topics": list(report["topics"]),
             "coordinator": coordinator,
             "configs": self._details.configs(name, protocol),
-            "queue": await self._details.queue(name, found["partitions"]) if protocol == "share" else None,
+            "queue": await self._details.queue(name, report["partitions"]) if protocol == "share" else None,
             "restrictions": self._details.restrictions(name) if protocol == "share" else None,
             "failures": None,
         }
@@ -227,7 +235,7 @@ def _notice(is_paused: bool, unattended: int, retries: int, letters: int) -> str
     return " It ".join(filter(None, sentences))
 
 
-def _row(coordinator: NodeName, report: GroupReport, dead_letters: int | None) -> ConsumerGroupRow:
+def _group_row(coordinator: NodeName, report: GroupReport, dead_letters: int | None) -> ConsumerGroupRow:
     return {
         **report,
         "topics": list(report["topics"]),

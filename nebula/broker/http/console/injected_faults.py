@@ -28,7 +28,7 @@ SLOW_S = 0.3
 
 
 class FaultyNode(Protocol):
-    """The parts of a node that suffer. They are there once it has begun."""
+    """The parts of a node that faults affect. They exist once the node has begun to start."""
 
     identity: Identity
     peers: Peers
@@ -41,7 +41,7 @@ class FaultyNode(Protocol):
 
 
 class InjectedFault(NamedTuple):
-    """A fault that somebody has asked for."""
+    """A fault that was injected through the console."""
 
     do: str
     """cut, slow or fill."""
@@ -51,8 +51,8 @@ class InjectedFault(NamedTuple):
     until: float
     """The time at which the fault ends, in seconds since 1970."""
 
-    def parts(self, me: NodeName, others: Iterable[NodeName]) -> set[NodeName]:
-        """The nodes that `me` does not reach because of it."""
+    def unreachable_from(self, me: NodeName, others: Iterable[NodeName]) -> set[NodeName]:
+        """The nodes that `me` cannot reach because of this fault."""
         if self.do != "cut" or me not in (self.node, self.other or me):
             return set()
         if me != self.node:
@@ -60,24 +60,24 @@ class InjectedFault(NamedTuple):
         return {self.other} if self.other else set(others)
 
 
-def file_of(path: str) -> str:
-    """The file beside the demo's socket, which need not be there."""
+def faults_file(path: str) -> str:
+    """The path of the file that lists the faults. It is beside the demo's socket, which need not exist."""
     return f"{path}.mishaps"
 
 
-def current(path: str) -> list[InjectedFault]:
-    """The faults that last now."""
-    with suppress(OSError, ValueError), open(file_of(path)) as file:
+def active_faults(path: str) -> list[InjectedFault]:
+    """The faults that have not ended yet."""
+    with suppress(OSError, ValueError), open(faults_file(path)) as file:
         return [fault for fault in map(InjectedFault._make, json.load(file)) if fault.until > time.time()]
     return []
 
 
-def note(path: str, faults: list[InjectedFault]) -> None:
+def write_faults(path: str, faults: list[InjectedFault]) -> None:
     """Set the faults that are active, replacing all others."""
-    temporary = f"{file_of(path)}.tmp"
+    temporary = f"{faults_file(path)}.tmp"
     with open(temporary, "w") as file:
         json.dump(faults, file)
-    os.replace(temporary, file_of(path))
+    os.replace(temporary, faults_file(path))
 
 
 class InjectedFaults(NodeService):
@@ -94,22 +94,22 @@ class InjectedFaults(NodeService):
         self._timer.start()
 
     def stopping(self) -> None:
-        """A node should be able to stop in order."""
+        """Stop applying faults, so that the node can shut down gracefully."""
         self._timer.stop()
 
     def apply_faults(self, _late: float = 0.0) -> None:
         """Apply the faults that the file lists."""
-        node, faults = self._node, current(self._node.breaker)
+        node, faults = self._node, active_faults(self._node.breaker)
         me, peers = node.identity.node, node.peers
-        apart = frozenset(name for fault in faults for name in fault.parts(me, peers.addresses))
-        if apart != peers.apart:
-            peers.part(apart)
+        cut_off = frozenset(name for fault in faults for name in fault.unreachable_from(me, peers.addresses))
+        if cut_off != peers.apart:
+            peers.part(cut_off)
             members = node.gossip.cluster.members()
             node.gossip.apart = {
-                (members[name].member.host, members[name].member.port) for name in apart & members.keys()
+                (members[name].member.host, members[name].member.port) for name in cut_off & members.keys()
             }
-        wrong = {fault.do for fault in faults if fault.node == me}
-        node.data.log_syncs.slower_s = SLOW_S * ("slow" in wrong)
-        node.data.space.shut = "fill" in wrong
+        own_faults = {fault.do for fault in faults if fault.node == me}
+        node.data.log_syncs.slower_s = SLOW_S if "slow" in own_faults else 0.0
+        node.data.space.shut = "fill" in own_faults
         if node.data.space.shut and not node.data.space.full:
             node.data.space.ran_out()

@@ -49,6 +49,8 @@ FindGroup = Callable[[], Awaitable[GroupID]]
 
 
 class InternalCalls:
+    """Runs Kafka requests for console users, on this node or at a coordinator."""
+
     def __init__(self, cluster: ClusterView, reactor: Clock, calls: Calls) -> None:
         self._cluster, self._reactor = cluster, reactor
         self._calls = calls
@@ -67,8 +69,8 @@ class InternalCalls:
                 for each in fields["topics"]
             ]
         request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", fields)
-        made: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, http_caller(principal, host))
-        return with_timeout(self._reactor, CALL_S, made).addCallback(_without_bytes)
+        response: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, http_caller(principal, host))
+        return with_timeout(self._reactor, CALL_S, response).addCallback(_without_bytes)
 
     async def run(
         self,
@@ -85,44 +87,46 @@ class InternalCalls:
         :raises BadRequest: the request was refused.
         """
         params = call, body, reader.principal, reader.host.removeprefix("/")
-        doubt = False
+        may_have_succeeded = False
         """Whether an earlier attempt may have succeeded. An "already done" error then means success."""
 
         async def attempt() -> Any:
-            nonlocal doubt
+            nonlocal may_have_succeeded
             group = None if coordinator is None else await coordinator()
-            before, doubt = doubt, not body.get("validate_only")
+            before, may_have_succeeded = may_have_succeeded, not body.get("validate_only")
             try:
                 if group is None:
                     response = await self.here(*params)
                 else:
                     response = await self._cluster.ask_leader(group, run_console_request, *params)
             except OtherTerm:
-                doubt = before
+                may_have_succeeded = before
                 raise
             found = [response]
             for name in filter(None, rows.split(".")) if not response.get("error_code") else ():
                 found = [row for each in found for row in each[name]]
             codes = {row["error_code"] for row in found}
-            doubt = before or (doubt and errors.REQUEST_TIMED_OUT in codes)
+            may_have_succeeded = before or (may_have_succeeded and errors.REQUEST_TIMED_OUT in codes)
             for row in found:
-                if row["error_code"] in PASSING:
+                if row["error_code"] in TRANSIENT_ERRORS:
                     raise LeaderMoving(row.get("error_message") or BY_KAFKA[row["error_code"]].what)
-            check(row for row in found if not (doubt and row["error_code"] == DONE_ALREADY.get(call)))
+            check(
+                row for row in found if not (may_have_succeeded and row["error_code"] == ALREADY_DONE_ERRORS.get(call))
+            )
             return response
 
         return await with_retries(self._reactor, attempt)
 
     async def led_group(self, topic: str, partition: int) -> GroupID:
-        """The Raft group of a partition. One that was just created is given a moment.
+        """The Raft group of a partition. Waits briefly for the election in a new one.
 
         :raises LeaderMoving: it has no leader.
         """
         cluster = self._cluster
-        known = cluster.topic(topic)
-        if known is None:
+        known_topic = cluster.topic(topic)
+        if known_topic is None:
             raise BadRequest(f"There is no topic {topic!r}.", "", 404)
-        group = known.partitions[partition].group
+        group = known_topic.partitions[partition].group
         await cluster.wait_until(lambda: cluster.live_leader(group)[0] is not None, ELECTION_S)
         if cluster.live_leader(group)[0] is None:
             raise LeaderMoving(f"{topic}-{partition} has no leader right now.")
@@ -131,11 +135,11 @@ class InternalCalls:
     async def coordinator(self, key: str, topic: str = OFFSETS_TOPIC) -> GroupID:
         """The Raft group whose leader is the coordinator of a group or, with the topic of transactions,
         of a transactional id."""
-        known = self._cluster.topic(topic)
-        if known is None:
+        known_topic = self._cluster.topic(topic)
+        if known_topic is None:
             raise BadRequest("There are no groups yet.", "A group is created when its first consumer joins.", 404)
         try:
-            return await self.led_group(topic, coordinating_partition(key, len(known.partitions)))
+            return await self.led_group(topic, coordinating_partition(key, len(known_topic.partitions)))
         except LeaderMoving:
             raise LeaderMoving(f"{key} has no coordinator right now.") from None
 
@@ -260,19 +264,19 @@ DENIED = (
     errors.TOPIC_AUTHORIZATION_FAILED, errors.GROUP_AUTHORIZATION_FAILED, errors.CLUSTER_AUTHORIZATION_FAILED,
     errors.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 )  # fmt: skip
-PASSING = (
+TRANSIENT_ERRORS = (
     errors.COORDINATOR_LOAD_IN_PROGRESS, errors.COORDINATOR_NOT_AVAILABLE, errors.NOT_COORDINATOR,
     errors.REQUEST_TIMED_OUT, errors.CONCURRENT_TRANSACTIONS,
 )  # fmt: skip
 """Transient errors, usually over within a second: a coordinator or the controller is moving."""
-DONE_ALREADY = {
+ALREADY_DONE_ERRORS = {
     "CreateTopics": errors.TOPIC_ALREADY_EXISTS, "DeleteTopics": errors.UNKNOWN_TOPIC_ID,
     "DeleteGroups": errors.GROUP_ID_NOT_FOUND, "UnregisterBroker": errors.BROKER_ID_NOT_REGISTERED,
 }  # fmt: skip
 """The error that a request gets if it was already executed. The other APIs are safe to repeat."""
 
 
-# Patience: an action of the console waits for a new controller, coordinator or leader, as a client does.
+# An action of the console waits for a new controller, coordinator or leader, as a client does.
 
 T = TypeVar("T")
 RETRY_TIMEOUT_S, PAUSE_S = 30.0, 0.1
@@ -291,11 +295,11 @@ async def with_retries(clock: Clock, attempt: Callable[[], Awaitable[T]]) -> T:
 
     :raises LeaderMoving: they are still moving at the timeout.
     """
-    until = clock.seconds() + RETRY_TIMEOUT_S
+    deadline = clock.seconds() + RETRY_TIMEOUT_S
     while True:
         try:
             return await attempt()
-        except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as passing:
-            if clock.seconds() >= until:
-                raise LeaderMoving(str(passing) or "The request timed out.") from passing
+        except (LeaderMoving, NotHere, NotLeading, PeerGone, TimeoutError) as error:
+            if clock.seconds() >= deadline:
+                raise LeaderMoving(str(error) or "The request timed out.") from error
         await pause(clock, PAUSE_S)

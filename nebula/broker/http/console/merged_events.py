@@ -1,7 +1,7 @@
-"""MergedEvents: what happened on all nodes, as one list that can be followed from any place, on any node.
+"""MergedEvents: the events of all nodes as one list, which a client can follow from any position on any node.
 
-Each node numbers its own events. A place in the list is the last number of each node: ``n1.88~n2.120``. So a browser
-that loses its node continues at another one. Events of different nodes are in the order of their clocks.
+Each node numbers its own events. A position in the list is the last number of each node, as in ``n1.88~n2.120``. So a
+browser that loses its node continues at another one. Events of different nodes are ordered by their timestamps.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from nebula.model import NodeName
 if TYPE_CHECKING:  # `nebula raft` imports this module, also where the broker cannot be imported
     from nebula.broker.monitoring.report_types import NodeReport
 
-KEPT = 5_000
+MAX_EVENTS = 5_000
 SETTLED_PER_TURN = 250
 
 
@@ -28,7 +28,7 @@ class MergedEvent(NamedTuple):
     """An event, or a gap in the place of events that were lost."""
 
     event_id: str
-    """Up to and with this entry."""
+    """The position after this entry."""
     node: NodeName
     number: int
     event: Event | None
@@ -43,18 +43,20 @@ class MergedEvent(NamedTuple):
         return "gap", self.gap
 
 
-def decoded(event_id: str) -> dict[NodeName, int]:
-    """The last number of each node. What is no place is the beginning."""
+def parse_position(event_id: str) -> dict[NodeName, int]:
+    """The last event number of each node in a position. An invalid position stands for the beginning."""
     pairs = (part.rpartition(".") for part in event_id.split("~"))
     return {node: int(number) for node, _, number in pairs if node and number.isdecimal() and len(number) < 19}
 
 
 class MergedEvents:
+    """The newest events of all nodes."""
+
     def __init__(self) -> None:
-        self._entries: deque[MergedEvent] = deque(maxlen=KEPT)
+        self._entries: deque[MergedEvent] = deque(maxlen=MAX_EVENTS)
         self._last: dict[NodeName, int] = {}
         self._new: list[Event] = []
-        self._gone: dict[NodeName, float] = {}
+        self._down_since: dict[NodeName, float] = {}
         self._changes: list[RecentChange] | None = None
 
     @property
@@ -62,9 +64,9 @@ class MergedEvents:
         """The end of the list."""
         return "~".join(f"{node}.{number}" for node, number in sorted(self._last.items()))
 
-    def add(self, account: NodeReport) -> None:
-        """Add the events of one node's account. They are in the list once `settle` is called."""
-        self._new += account["events"]
+    def add(self, report: NodeReport) -> None:
+        """Add the events of one node's report. They appear in the list once `settle` is called."""
+        self._new += report["events"]
 
     async def settle_in_slices(self, next_turn: Callable[[], Awaitable[object]]) -> None:
         """Like `settle`. The first reports bring thousands of events."""
@@ -94,13 +96,13 @@ class MergedEvents:
         """Record which nodes are down, and since when."""
         name = event["to"] or ""
         if event["type"] == "alive":
-            self._gone.pop(name, None)
+            self._down_since.pop(name, None)
         elif event["type"] in ("dead", "left"):
-            self._gone.setdefault(name, event["ts"])
+            self._down_since.setdefault(name, event["ts"])
 
     def gone(self, name: NodeName) -> float | None:
         """Since when a node is known to be gone."""
-        return self._gone.get(name)
+        return self._down_since.get(name)
 
     def events(self) -> Iterator[Event]:
         """All events that are kept, oldest first."""
@@ -113,22 +115,26 @@ class MergedEvents:
         return self._changes
 
     def after(self, event_id: str) -> Iterator[MergedEvent]:
-        """The entries behind a place."""
-        seen = {node: number for node, number in decoded(event_id).items() if number <= self._last.get(node, 0)}
+        """The entries after a position."""
+        seen = {node: number for node, number in parse_position(event_id).items() if number <= self._last.get(node, 0)}
         return (entry for entry in self._entries if entry.number > seen.get(entry.node, 0))
 
 
-TOGETHER_S = 10.0
-"""Events about one node belong together if no more than this lies between them:
-gossip takes some seconds to believe in a death, and the sleeping partitions stand in line for their elections."""
-SHOWN = 10
+BUNDLE_GAP_S = 10.0
+"""The longest gap between two events of one bundle.
+
+Gossip takes some seconds to declare a node dead, and the elections of dormant partitions are queued.
+"""
+MAX_RECENT_CHANGES = 10
 GONE = {"dead": "lost", "left": "stopped"}
 
 
 class Bundle:
+    """Related events that are shown as one recent change."""
+
     def __init__(self, event: Event, node: NodeName | None, text: str) -> None:
         self.event = event
-        """The first of them."""
+        """The bundle's first event."""
         self.kind: str = event["kind"]
         self.node = node
         self.text = text
@@ -137,8 +143,8 @@ class Bundle:
         self.moved: set[str] = set()
         """Partitions that have another leader now."""
         self.to: set[NodeName] = set()
-        self.tellers: set[NodeName] = set()
-        """Nodes that took `node` for lost."""
+        self.reporters: set[NodeName] = set()
+        """The nodes that have reported `node` as lost."""
 
     def add(self, event: Event) -> None:
         self.events += 1
@@ -155,7 +161,7 @@ class Bundle:
             partitions, to = partitions_in_words(self.moved), ", ".join(sorted(self.to))
             if text:
                 text += f"{partitions} moved to {to} in {(self.ended - self.began) * 1000:,.0f} ms"
-            else:  # it lives, and gave them away one at a time: nobody waited so long
+            else:  # a running node transferred them one at a time, so the duration was no outage
                 text = f"{partitions} moved from {self.node} to {to}"
         return {
             "ts": self.began,
@@ -167,10 +173,9 @@ class Bundle:
 
 
 class Bundles:
-    """Many events in one sentence each.
-    The death of a node is one thing to people, whatever number of elections it causes.
+    """Groups related events, so that each group can be shown as one sentence.
 
-    Takes the events of all nodes in their order.
+    A node's failure is one change, however many elections it causes. Add the events of all nodes in the order of time.
     """
 
     def __init__(self) -> None:
@@ -188,11 +193,11 @@ class Bundles:
         elif kind == "raft" and what == "elected":
             before = event["from"] or self._led.pop(name, None)
             if before and before != event["node"]:
-                self._about(before, event, "").add(event)
+                self._bundle_for(before, event, "").add(event)
         elif kind == "gossip" and what in GONE:
-            bundle = self._about(event["to"] or "", event, "")
+            bundle = self._bundle_for(event["to"] or "", event, "")
             bundle.text, bundle.kind = f"{event['to']} {GONE[what]}, ", "node"
-            bundle.tellers.add(event["node"])
+            bundle.reporters.add(event["node"])
             bundle.add(event)
         else:
             text = _describe_event(event)
@@ -200,16 +205,16 @@ class Bundles:
                 self.rows.append(Bundle(event, event["node"], text))
                 self.rows[-1].add(event)
 
-    def _about(self, node: NodeName, event: Event, text: str) -> Bundle:
+    def _bundle_for(self, node: NodeName, event: Event, text: str) -> Bundle:
         bundle = self._of_node.get(node)
-        if bundle is None or event["ts"] - bundle.newest > TOGETHER_S:
+        if bundle is None or event["ts"] - bundle.newest > BUNDLE_GAP_S:
             bundle = self._of_node[node] = Bundle(event, node, text)
             self.rows.append(bundle)
         return bundle
 
 
 def _describe_event(event: Event) -> str:
-    """An event that stands for itself, in words; empty if nobody needs to know."""
+    """Describe an event that belongs to no bundle; empty if it is not worth showing."""
     what, cause = event["type"], event["cause"]
     if event["kind"] == "node" and what == "ready":
         return f"{event['node']} is ready"
@@ -219,8 +224,7 @@ def _describe_event(event: Event) -> str:
 
 
 def bundled(events: Iterable[Event]) -> Bundles:
-    """All events that are known.
-    They are put in the order of their clocks first, for a node that comes back tells late of its past."""
+    """Bundle these events. They are sorted first, because a node that returns reports its earlier events late."""
     bundles = Bundles()
     for event in sorted(events, key=lambda event: float(event["ts"])):
         bundles.add(event)
@@ -229,15 +233,14 @@ def bundled(events: Iterable[Event]) -> Bundles:
 
 def recent_changes(events: Iterable[Event]) -> list[RecentChange]:
     """The recent changes, newest first."""
-    newest = bundled(events).rows[-5 * SHOWN :]
-    rows = [row for row in newest if not _mistaken(row, newest)]
-    return [bundle.as_change() for bundle in reversed(rows[-SHOWN:])]
+    newest = bundled(events).rows[-5 * MAX_RECENT_CHANGES :]
+    rows = [row for row in newest if not _is_false_report(row, newest)]
+    return [bundle.as_change() for bundle in reversed(rows[-MAX_RECENT_CHANGES:])]
 
 
-def _mistaken(row: Bundle, rows: list[Bundle]) -> bool:
-    """Whether the reporting node was itself cut off: the nodes that it reported lost reported it
-    lost, and were more."""
+def _is_false_report(row: Bundle, rows: list[Bundle]) -> bool:
+    """Whether the reporting node was itself cut off: several nodes reported it as lost at the same time."""
     return any(
-        row.tellers == {other.node} and len(other.tellers) > 1 and abs(other.began - row.began) < TOGETHER_S
+        row.reporters == {other.node} and len(other.reporters) > 1 and abs(other.began - row.began) < BUNDLE_GAP_S
         for other in rows
     )

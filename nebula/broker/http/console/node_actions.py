@@ -20,12 +20,12 @@ from nebula.levels import DRAIN_ORDER
 from nebula.model import NodeName
 
 PARTITIONS_PER_REQUEST = 200
-"""Partitions in one request."""
+"""The maximum number of partitions in one reassignment request."""
 
 
 @define(eq=False, repr=False, slots=False)
 class NodeRemoval:
-    """Leaderships and replicas leave a node, and then the node leaves the cluster."""
+    """The steps of removing a node: transferring its leaderships, moving its replicas, and unregistering it."""
 
     _snapshot: ClusterSnapshot
     _internal_calls: InternalCalls
@@ -40,18 +40,18 @@ class NodeRemoval:
             raise BadRequest(f"There is no node {name!r}.", suggest_name(name, self._snapshot.nodes), 404)
         return name
 
-    async def give_up(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def give_up(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Transfer a node's leaderships to others. Partitions that prefer it return after a few seconds."""
         name = self._node(body, reader)
         if name not in self._snapshot.reporting:
             raise BadRequest(f"{name} is unreachable.", "Other nodes take over its leaderships if they can.", 409)
         led = [health.expected.name for health in self._snapshot.health.values() if health.leader == name]
-        if doing:
+        if execute:
             await self._hand_over(name)
-        gives = "transfers" if doing else "would transfer"
-        return ActionOutcome(f"{name} {gives} the leadership of {partitions_in_words(led)} to other nodes.")
+        verb = "transfers" if execute else "would transfer"
+        return ActionOutcome(f"{name} {verb} the leadership of {partitions_in_words(led)} to other nodes.")
 
-    async def drain(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def drain(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Move all of a node's replicas to the other nodes."""
         name, state = self._node(body, reader), self._snapshot.state
         partitions = {
@@ -67,23 +67,23 @@ class NodeRemoval:
         moves, stuck = plan_drain(partitions, name, others, bool(body.get("fewer")), state.racks)
         if stuck:
             names = ", ".join(f"{topic}-{index}" for topic, index in stuck[:3])
-            said = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
+            problem = f"No other node can take the replicas of {names}{' and others' if len(stuck) > 3 else ''}."
             raise BadRequest(
-                said,
+                problem,
                 "Start another node first, or set `fewer` to lower the replication factor of these partitions.",
                 409,
             )
-        if doing and state.finalized(DRAIN_ORDER):
+        if execute and state.finalized(DRAIN_ORDER):
             order = {"name": f"{ORDER}drain", "config_operation": 0, "value": name}
-            me = {
+            resource = {
                 "resource_type": BROKERS,
                 "resource_name": str(self._snapshot.id_of(self._snapshot.me)),
                 "configs": [order],
             }
-            ask = {"resources": [me], "validate_only": False}
-            await self._internal_calls.run("IncrementalAlterConfigs", ask, reader, "responses")
+            request = {"resources": [resource], "validate_only": False}
+            await self._internal_calls.run("IncrementalAlterConfigs", request, reader, "responses")
         rows = list(moves.items())
-        for first in range(0, len(rows) if doing else 0, PARTITIONS_PER_REQUEST):
+        for first in range(0, len(rows) if execute else 0, PARTITIONS_PER_REQUEST):
             await self._move(rows[first : first + PARTITIONS_PER_REQUEST], reader)
         changes = tuple[ChangedValue, ...](
             {"what": f"{topic}-{index}", "from": ", ".join(partitions[topic, index]), "to": ", ".join(replicas)}
@@ -91,7 +91,7 @@ class NodeRemoval:
         )
         count = format_count(len(moves), "replica")
         return ActionOutcome(
-            f"{count} {'move' if doing else 'would move'} from {name} to other nodes.",
+            f"{count} {'move' if execute else 'would move'} from {name} to other nodes.",
             f"nebula members drain {name}",
             changes,
         )
@@ -101,13 +101,13 @@ class NodeRemoval:
         for (topic, index), replicas in moves:
             row = {"partition_index": index, "replicas": [self._snapshot.id_of(each) for each in replicas]}
             topics.setdefault(topic, []).append(row)
-        ask = {
+        request = {
             "topics": [{"name": topic, "partitions": parts} for topic, parts in topics.items()],
             "timeout_ms": TIMEOUT_MS,
         }
-        await self._internal_calls.run("AlterPartitionReassignments", ask, reader, "responses.partitions")
+        await self._internal_calls.run("AlterPartitionReassignments", request, reader, "responses.partitions")
 
-    def _check_gone(self, name: NodeName) -> None:
+    def _check_removable(self, name: NodeName) -> None:
         """:raises BadRequest: the node cannot be removed yet."""
         partitions = (info for topic in self._snapshot.state.topics.topics.values() for info in topic.partitions)
         copies = sum(name in info.listed for info in partitions)
@@ -118,13 +118,14 @@ class NodeRemoval:
         if name in self._snapshot.reporting:
             raise BadRequest(f"{name} is still running.", "Stop it first.", 409)
 
-    async def remove(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Unregister a node that was drained and stopped."""
         name = self._node(body, reader)
-        if not doing:
-            self._check_gone(name)
+        if not execute:
+            self._check_removable(name)
         else:
             await self._internal_calls.run("UnregisterBroker", {"broker_id": self._snapshot.id_of(name)}, reader)
         return ActionOutcome(
-            f"{name} {'was' if doing else 'would be'} removed from the cluster.", f"nebula members remove {name} --yes"
+            f"{name} {'was' if execute else 'would be'} removed from the cluster.",
+            f"nebula members remove {name} --yes",
         )

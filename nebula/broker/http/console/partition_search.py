@@ -1,5 +1,4 @@
-"""Partition search: a part of a partition is looked through for a search,
-on the node that has it and off its reactor's thread."""
+"""Searches a part of a partition, on a node that has a replica and off the reactor's thread."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.http.console.responses.records import RecordPart, RecordRow, Uncommitted
 from nebula.broker.http.decoders import (
-    CUT,
+    MAX_TEXT_LENGTH,
     Decoder,
     RecordSchemas,
     describe_bytes,
@@ -37,11 +36,11 @@ from nebula.storage import CorruptLog, NotLocal
 
 T = TypeVar("T")
 PART_BYTES = 512 << 10
-"""Bytes of a log that are looked through in one piece."""
+"""The bytes of a log that one call searches."""
 STEP_S = 0.002
 """Seconds after which the thread lets the reactor have its turn."""
 MAX_MATCHES = 1000
-"""Records that one piece gives. It ends where more would follow."""
+"""The maximum number of matches in one piece. The piece ends before the next one."""
 RAW = "raw"
 """A flag of the call "look", and the `kind` of the parts in its result: their text is the stored bytes in base64."""
 
@@ -63,7 +62,7 @@ class SearchedPiece(NamedTuple):
     """The number of records scanned."""
     nbytes: int
     oldest_ms: int
-    """The smallest time of its batches: what comes before is older, as a rule."""
+    """The smallest timestamp of its batches. Earlier records are usually older."""
 
 
 class UncommittedRecords:
@@ -112,7 +111,7 @@ class PartitionSearcher:
         return replica
 
     async def span(self, topic: str, partition: int, from_ms: int, to_ms: int) -> tuple[Offset, Offset, int]:
-        """Where the records of a time range are, and how many bytes one takes."""
+        """The first and the end offset of a time range, and the average size of a record in bytes."""
         replica = self._replica(topic, partition)
         start, end = replica.log_start, replica.high_watermark
         if from_ms > 0:
@@ -125,13 +124,13 @@ class PartitionSearcher:
         if replica.has_cold_records and (tier := replica.tier) is not None:
             await tier.listed()
             size += tier.status()["stored_bytes"]
-        each = size // max(1, replica.high_watermark - replica.log.log_start)
-        return start, max(start, end), each
+        record_bytes = size // max(1, replica.high_watermark - replica.log.log_start)
+        return start, max(start, end), record_bytes
 
     async def scan(
         self, topic: str, partition: int, low: Offset, high: Offset, wanted: Mapping[str, Any], whole: bool
     ) -> SearchedPiece:
-        """Look through a partition from `low` on, up to `high` if a piece is as long. `whole`: cut nothing.
+        """Search one piece of a partition, from `low` up to at most `high`. With `whole`, values are not truncated.
 
         Records of aborted and open transactions are marked if `wanted` has "marked".
         Nodes of earlier releases do not get them.
@@ -152,7 +151,9 @@ class PartitionSearcher:
         uncommitted = UncommittedRecords(replica.producers.state.transactions.open, aborted.between(low, until))
         tp, marked = TopicPartition(topic, partition), bool(wanted.get("marked"))
         row = partial(_row, tp, _raw_part if wanted.get(RAW) else partial(self._part, topic, whole))
-        return await self._run(self._job(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked))
+        return await self._run(
+            self._scan_chunks(chunks, tp, (low, until), RecordFilter.of(wanted), row, uncommitted, marked)
+        )
 
     async def describe(self, tp: TopicPartition, record: Record, is_raw: bool) -> RecordRow:
         """One record as a search would show it."""
@@ -171,16 +172,16 @@ class PartitionSearcher:
     async def _run(self, job: Job[T]) -> T:
         done: Deferred[T] = Deferred()
 
-        def over(result: T | None, error: BaseException | None) -> None:
+        def on_done(result: T | None, error: BaseException | None) -> None:
             if result is not None:
                 done.callback(result)
             else:
                 done.errback(error or NotHere("the node is stopping"))
 
-        self._jobs.run(job, over)
+        self._jobs.run(job, on_done)
         return await done
 
-    def _job(
+    def _scan_chunks(
         self,
         chunks: list[Buffer],
         tp: TopicPartition,
@@ -200,7 +201,9 @@ class PartitionSearcher:
                 if header.is_control or not header.count:  # a gap has no timestamp
                     continue
                 state = uncommitted.state(header)
-                for record in self._wanted(tp.topic, chunk, at, header, wanted) if marked or state is None else ():
+                for record in (
+                    self._matching_records(tp.topic, chunk, at, header, wanted) if marked or state is None else ()
+                ):
                     if span[0] <= record.offset < span[1]:
                         if len(found) == MAX_MATCHES:
                             count += record.offset - max(span[0], header.base_offset)
@@ -221,16 +224,18 @@ class PartitionSearcher:
             return describe_hidden_bytes(data)
         schemas = self._schemas if part != "header" else None
         decoded = schemas.decoded(topic, part, data, record.headers) if schemas is not None else None
-        found = describe_bytes(data, topic, part, self._decoders, 1 << 30 if whole else CUT, decoded)
+        found = describe_bytes(data, topic, part, self._decoders, 1 << 30 if whole else MAX_TEXT_LENGTH, decoded)
         if found is None or whole or (decoded is None and found["kind"] not in (self._decoders or ())):
             return found
-        if len(data) <= CUT:
+        if len(data) <= MAX_TEXT_LENGTH:
             found["base64"] = b64encode(data).decode()
         if decoded is not None and (framed := parse_framing(data, record.headers, part)) is not None:
             found["schema"] = framed[0]
         return found
 
-    def _wanted(self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter) -> list[Record]:
+    def _matching_records(
+        self, topic: str, chunk: Buffer, at: int, header: Header, wanted: RecordFilter
+    ) -> list[Record]:
         """The wanted records of one batch. Keys and values that have a schema are judged as they are shown."""
         if header.newest_ms < wanted.from_ms:
             return []
@@ -278,10 +283,7 @@ FieldTest = Callable[[bytes | None], bool]
 
 
 class RecordFilter:
-    """Which records a search looks for.
-
-    Conditions for key, value, headers and time. All of them must hold.
-    """
+    """The conditions of a search on key, value, headers and time. All of them must hold."""
 
     def __init__(
         self, key: str = "", value: str = "", header: str = "", from_ms: int = 0, to_ms: int = 1 << 62
@@ -289,7 +291,7 @@ class RecordFilter:
         self.said = {"key": key, "value": value, "header": header, "from_ms": from_ms, "to_ms": to_ms}
         """The filter as it is sent between nodes."""
         self.from_ms, self.to_ms = from_ms, to_ms
-        self._key, self._value = _test(key), _test(value)
+        self._key, self._value = _compile_test(key), _compile_test(value)
         self._header = header
         self._needles = [needle for needle in (_needle(key), _needle(value), _needle(header)) if needle]
 
@@ -318,7 +320,7 @@ class RecordFilter:
         return text in name or text.encode() in data
 
 
-def _test(text: str) -> FieldTest | None:
+def _compile_test(text: str) -> FieldTest | None:
     """A test of bytes; None if there is no condition."""
     if not text:
         return None
@@ -329,10 +331,10 @@ def _test(text: str) -> FieldTest | None:
     if field is None:
         return lambda data: data is not None and part in data
     path, value = field[1].split("."), field[2]
-    return lambda data: data is not None and (part in data or _has(data, path, value))
+    return lambda data: data is not None and (part in data or _has_json_field(data, path, value))
 
 
-def _has(data: bytes, path: list[str], value: str) -> bool:
+def _has_json_field(data: bytes, path: list[str], value: str) -> bool:
     """Whether `data` is JSON with this value at this path."""
     if data[:1] != b"{":
         return False

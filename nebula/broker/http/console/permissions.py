@@ -39,17 +39,17 @@ from nebula.cluster.access.quotas import USER, Entity
 from nebula.errors.permissions import KINDS, user_name
 from nebula.model import NebulaError, NodeName
 
-FRESH_S = 5.0
-"""Seconds for which it is believed which rules were needed."""
+USAGE_CACHE_S = 5.0
+"""Seconds for which the set of used ACLs is cached."""
 MAX_REPORTED_RULES = 5_000
-"""Rules that a node names as needed. With more, it is not known which were not."""
+"""The maximum number of used ACLs that a node reports. If it has more, the unused ones are unknown."""
 MAX_LISTED_QUOTAS = 100
 AskUsedRules = Callable[[NodeName], Awaitable[list[Rule] | None]]
 """Asks a node which rules decided something there since it started; None if they are too many."""
 
 
 def words(kind: str) -> str:
-    """A kind of operation or resource as the command has it."""
+    """An operation or a resource type, as `nebula acl` spells it."""
     return KINDS.get(kind) or kind.lower().replace("_", "-")
 
 
@@ -64,7 +64,7 @@ def operation_of(text: str) -> Operation:
 
 
 def resource_of(text: str, name: str) -> tuple[Resource, str]:
-    """A thing by its kind and name. :raises BadRequest: there is no such kind, or it needs a name."""
+    """Parse a resource's type and name. :raises BadRequest: the type is unknown, or the name is missing."""
     known = {words(each.name): each for each in Resource if each is not Resource.ANY}
     if text not in known:
         raise BadRequest(
@@ -88,7 +88,7 @@ def principal_of(text: str) -> str:
 
 
 def row_of(rule: Rule) -> RuleRow:
-    """A rule as the API has it."""
+    """An ACL in the API's format."""
     return {
         "right": describe_rule(rule),
         "user": user_name(rule.principal),
@@ -113,7 +113,7 @@ class AclHandlers:
         self._snapshot = snapshot
         self._authorizer, self._reactor = authorizer, reactor
         self._used = used
-        self._known: tuple[set[Rule], float | None] = set(), None
+        self._cached_usage: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
     async def list_acls(self, query: Query, pace: Pace) -> AclsResponse:
@@ -130,18 +130,18 @@ class AclHandlers:
         return {**numbers, "open": not self._authorizer.enabled, "used_since": since, "rows": rows}
 
     async def _needed(self) -> tuple[set[Rule], float | None]:
-        """The rules that decided something, and from when on no other rule did: all nodes remember that time."""
+        """The ACLs that have decided a request, and the time since which all nodes have tracked that."""
         now = self._reactor.seconds()
-        if now - self._asked_at >= FRESH_S:
+        if now - self._asked_at >= USAGE_CACHE_S:
             self._asked_at = now
-            names, heard = list(self._snapshot.nodes), self._snapshot.reporting
-            found = await gatherResults([self._one(name) for name in names if name in heard])
-            whole = len(found) == len(names) and None not in found
-            started = [self._snapshot.nodes[name].facts["started"] for name in names] if whole else []
-            self._known = {rule for rules in found for rule in rules or ()}, max(started, default=None)
-        return self._known
+            names, reporting = list(self._snapshot.nodes), self._snapshot.reporting
+            responses = await gatherResults([self._fetch_used_rules(name) for name in names if name in reporting])
+            is_complete = len(responses) == len(names) and None not in responses
+            started = [self._snapshot.nodes[name].facts["started"] for name in names] if is_complete else []
+            self._cached_usage = {rule for rules in responses for rule in rules or ()}, max(started, default=None)
+        return self._cached_usage
 
-    def _one(self, name: NodeName) -> Deferred[list[Rule] | None]:
+    def _fetch_used_rules(self, name: NodeName) -> Deferred[list[Rule] | None]:
         """Fetch the ACLs that one node has used; None if it does not respond or runs an older version."""
 
         async def ask() -> list[Rule] | None:
@@ -174,7 +174,7 @@ class AclHandlers:
         ]
         named = {((USER, row["user"]),) for row in rows}
         others: list[OtherQuotaRow] = [
-            {"for": _entity(each), "quotas": values} for each, values in limits.items() if each not in named
+            {"for": _describe_entity(each), "quotas": values} for each, values in limits.items() if each not in named
         ]
         numbers, rows = table(rows, "user", query)
         return {
@@ -188,16 +188,16 @@ class AclHandlers:
         """Check whether a user may perform an operation, and which ACL decides that."""
         name, host = query_text(query, "user"), query_text(query, "host")
         principal, operation = principal_of(name), operation_of(query_text(query, "do", "read"))
-        resource, about = resource_of(query_text(query, "kind", "topic"), query_text(query, "name"))
+        resource, resource_name = resource_of(query_text(query, "kind", "topic"), query_text(query, "name"))
         if not self._authorizer.enabled:
             return {
                 "allowed": True,
                 "text": "All users are authorized for everything.",
-                "why": OPEN,
+                "why": AUTHORIZATION_DISABLED,
                 "rule": None,
                 "command": None,
             }
-        verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, about)
+        verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, resource_name)
         if verdict.rule is not None:
             why = f"The deciding ACL: {describe_rule(verdict.rule)}."
         else:
@@ -205,17 +205,17 @@ class AclHandlers:
         command = ["nebula", "acl", "check", user_name(principal), words(operation.name), words(resource.name)]
         return {
             "allowed": verdict.allowed,
-            "text": f"{explain_decision(user_name(principal), operation, resource, about, verdict)}.",
+            "text": f"{explain_decision(user_name(principal), operation, resource, resource_name, verdict)}.",
             "why": why,
             "rule": None if verdict.rule is None else row_of(verdict.rule),
-            "command": shlex.join([*command, *([] if resource is Resource.CLUSTER else [about])]),
+            "command": shlex.join([*command, *([] if resource is Resource.CLUSTER else [resource_name])]),
         }
 
 
-OPEN = "Authentication is disabled in this cluster, so ACLs have no effect."
+AUTHORIZATION_DISABLED = "Authentication is disabled in this cluster, so ACLs have no effect."
 
 
-def _entity(entity: Entity) -> str:
-    """Whom a quota is for."""
+def _describe_entity(entity: Entity) -> str:
+    """Describe the entity to which a quota applies."""
     kinds: Iterable[str] = (f"{kind.replace('-', ' ')} {'*' if name is None else name}" for kind, name in entity)
     return ", ".join(kinds)

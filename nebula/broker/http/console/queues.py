@@ -54,7 +54,9 @@ class QueueCounter:
 
     async def state(self, key: ShareKey, replica: Replica) -> SharePartition | None:
         """The live state if members are reading, or else the stored one.
-        Looking must not keep an idle partition loaded."""
+
+        This call does not keep an idle partition loaded.
+        """
         led = self._shares.known(key)
         if led is not None and led.alive and not (led.used_at < 0 and led.is_quiescent):
             return led.machine
@@ -118,8 +120,8 @@ async def queue_report(
             limits.extend(found)
 
     leaders = sorted({leader for leader, *_topic in by_leader if calls.is_served_by(leader, describe_queue_limits)})
-    asked = [*(ask_leader(*each) for each in by_leader), *map(ask_for_limits, leaders)]
-    await gatherResults([Deferred.fromCoroutine(each) for each in asked])
+    requests = [*(ask_leader(*each) for each in by_leader), *map(ask_for_limits, leaders)]
+    await gatherResults([Deferred.fromCoroutine(each) for each in requests])
     return {
         "ready": totals["ready"],
         "running": totals["running"],

@@ -56,7 +56,10 @@ class RaftHandlers:
         async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
             if name not in INTERNAL or query_text(query, "internal"):
                 pairs = [letters(health, numbers) for health in snapshot.of_topic(topic)]
-                topics[name] = {"leaders": "".join(a for a, _ in pairs), "states": "".join(b for _, b in pairs)}
+                topics[name] = {
+                    "leaders": "".join(leader for leader, _ in pairs),
+                    "states": "".join(state for _, state in pairs),
+                }
         return {"nodes": list(numbers), "topics": topics}
 
     def _chosen(self, query: Query) -> list[PartitionHealth]:
@@ -78,18 +81,18 @@ class RaftHandlers:
 
     def rows(self, query: Query) -> RaftResponse:
         """The partitions that are asked for, with their replicas, and the links between the nodes."""
-        chosen, part = self._chosen(query), query_text(query, "q").lower()
-        found = [health for health in chosen if part in health.expected.name.lower()]
-        found.sort(key=lambda health: (health.expected.topic or "", health.expected.partition or 0))
-        if not query_text(query, "sort"):  # then only the rows of the page are made
-            numbers, shown = page_of(found, len(chosen), query)
-            rows = [self._head(health) for health in shown]
+        chosen, search_text = self._chosen(query), query_text(query, "q").lower()
+        matching = [health for health in chosen if search_text in health.expected.name.lower()]
+        matching.sort(key=lambda health: (health.expected.topic or "", health.expected.partition or 0))
+        if not query_text(query, "sort"):  # without sorting, only the page's rows need to be built
+            numbers, shown = page_of(matching, len(chosen), query)
+            rows = [self._summary(health) for health in shown]
         else:
-            numbers, rows = table([self._head(health) for health in found], "name", query)
+            numbers, rows = table([self._summary(health) for health in matching], "name", query)
             numbers["total"] = len(chosen)
         return {**numbers, "rows": [self._details(row) for row in rows], "links": self._links()}
 
-    def _head(self, health: PartitionHealth) -> PartitionRow:
+    def _summary(self, health: PartitionHealth) -> PartitionRow:
         expected = health.expected
         topic = self._snapshot.state.topics.topics.get(expected.topic or "")
         return {
@@ -114,7 +117,7 @@ class RaftHandlers:
         snapshot, group = self._snapshot, health.expected.group
         leader = snapshot.nodes[health.leader].replicas.get(group) if health.leader in snapshot.nodes else None
         matches = dict(leader.matches) | {health.leader or "": leader.end} if leader is not None else {}
-        names = [name for name, news in snapshot.nodes.items() if group in news.replicas]
+        names = [name for name, node_snapshot in snapshot.nodes.items() if group in node_snapshot.replicas]
         return [
             self._replica(
                 name, snapshot.nodes[name].replicas.get(group) if name in snapshot.nodes else None, matches.get(name)
@@ -124,22 +127,22 @@ class RaftHandlers:
 
     def _replica(self, name: NodeName, row: ReplicaRow | None, match: int | None) -> ReplicaSeen:
         snapshot = self._snapshot
-        heard = name in snapshot.reporting
+        is_reporting = name in snapshot.reporting
         report = _report(row) if row else None
         return {
             "node": name,
-            "heard": heard,
+            "heard": is_reporting,
             "age_s": snapshot.age(name) if name in snapshot.nodes else None,
-            **(report if report and heard else UNKNOWN),
-            "match": match if heard else None,
-            "last": report if not heard else None,
+            **(report if report and is_reporting else UNKNOWN),
+            "match": match if is_reporting else None,
+            "last": report if not is_reporting else None,
         }
 
     def _links(self) -> list[NodeLink]:
         """Each node's view of its link to each other node."""
         snapshot, rows = self._snapshot, list[NodeLink]()
-        for name, news in snapshot.nodes.items():
-            report = news.gauges["links"] if name in snapshot.reporting else {}
+        for name, node_snapshot in snapshot.nodes.items():
+            report = node_snapshot.gauges["links"] if name in snapshot.reporting else {}
             for other in snapshot.nodes:
                 if other != name:
                     raft, gossip = report.get(other, (None, None))

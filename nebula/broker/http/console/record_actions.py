@@ -94,7 +94,10 @@ class ResendPlan:
 
 @define(eq=False, repr=False, slots=False)
 class RecordActions:
-    """Each action takes its parameters, the user, and whether to carry it out or only to describe it."""
+    """The actions that publish.
+
+    Each takes its parameters, the user, and whether to execute it or only to preview it.
+    """
 
     _snapshot: ClusterSnapshot
     _publisher: InProcessPublisher
@@ -109,7 +112,7 @@ class RecordActions:
         self._check(reader, operation, Resource.TOPIC, name)
         return existing_topic(name, self._snapshot)
 
-    async def publish(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def publish(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         topic = text(body, "topic")
         count = len(self._topic(topic, reader, Operation.WRITE).partitions)
         partition = body.get("partition")
@@ -122,25 +125,25 @@ class RecordActions:
             )
         headers = tuple((text(row, "name"), _parameter(row, "value")) for row in rows)
         record = OutgoingRecord(topic, _parameter(body, "key"), _parameter(body, "value"), headers, partition)
-        if not doing:
+        if not execute:
             return ActionOutcome(f"One record would be published to {topic}.", _produce_command(record))
         stored = await self._publisher.publish(*record)
-        done = f"Published to {topic}-{stored['partition']} at offset {stored['offset']:,}."
-        return ActionOutcome(done, _produce_command(record))
+        summary = f"Published to {topic}-{stored['partition']} at offset {stored['offset']:,}."
+        return ActionOutcome(summary, _produce_command(record))
 
-    async def resend(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def resend(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Publish dead letters to their original topics.
         The group TOPIC-resent records the progress, as for `nebula topic resend`."""
         group = None if body.get("group") is None else text(body, "group")
-        return await self.resend_letters(text(body, "topic"), group, ALL_JOBS, reader, doing)
+        return await self.resend_letters(text(body, "topic"), group, ALL_JOBS, reader, execute)
 
     async def resend_letters(
-        self, name: str, group: str | None, jobs: JobSelection, reader: Caller, doing: bool
+        self, name: str, group: str | None, jobs: JobSelection, reader: Caller, execute: bool
     ) -> ActionOutcome:
         topic = self._topic(name, reader, Operation.READ)
         self._check(reader, Operation.READ, Resource.GROUP, resend_group(topic.name))
-        if not doing:
-            return _resend_outcome(await self._plan(topic, group, jobs, reader), doing)
+        if not execute:
+            return _resend_outcome(await self._plan(topic, group, jobs, reader), execute)
         if topic.name in self._resending:
             raise BadRequest(
                 f"The dead letters of {topic.name} are already being sent back.", "Wait until that has finished.", 409
@@ -151,7 +154,7 @@ class RecordActions:
             await self._send(plan, reader)
         finally:
             self._resending.remove(topic.name)
-        return _resend_outcome(plan, doing)
+        return _resend_outcome(plan, execute)
 
     async def _plan(self, topic: Topic, group: str | None, jobs: JobSelection, reader: Caller) -> ResendPlan:
         """Read the next letters."""
@@ -269,10 +272,10 @@ def _as_stored(row: RecordRow) -> OutgoingRecord:
     return OutgoingRecord(row["topic"], raw(row["key"]), raw(row["value"]), headers, row["partition"])
 
 
-def _resend_outcome(plan: ResendPlan, doing: bool) -> ActionOutcome:
+def _resend_outcome(plan: ResendPlan, execute: bool) -> ActionOutcome:
     topic, letters = plan.topic, plan.letters
     targets = Counter(each.record.topic for each in letters if each.record is not None)
-    verb = "went" if doing else "would be sent"
+    verb = "went" if execute else "would be sent"
     sentences = [f"{format_count(count, 'record')} {verb} back to {name}." for name, count in sorted(targets.items())]
     if not targets:
         which = "dead letters" if plan.jobs == ALL_JOBS else "such dead letters"
@@ -292,11 +295,11 @@ def _resend_outcome(plan: ResendPlan, doing: bool) -> ActionOutcome:
 
 def _parameter(body: ActionBody, name: str) -> bytes | None:
     """A key or value, given as a string, as {"base64": …} or as null."""
-    given = body.get(name)
-    if not isinstance(given, Mapping):
-        return None if given is None else text(body, name).encode()
+    value = body.get(name)
+    if not isinstance(value, Mapping):
+        return None if value is None else text(body, name).encode()
     try:
-        return b64decode(text(given, "base64"), validate=True)
+        return b64decode(text(value, "base64"), validate=True)
     except ValueError as error:
         raise BadRequest(f"{name} is not valid base64.", 'Send bytes as {"base64": "AP8="}.') from error
 

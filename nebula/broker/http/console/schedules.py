@@ -11,7 +11,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.schedules.service import Schedules
 
-LISTED = 100
+MAX_LISTED_SCHEDULES = 100
 
 
 class ScheduleHandlers:
@@ -20,7 +20,7 @@ class ScheduleHandlers:
     def __init__(self, snapshot: ClusterSnapshot, schedules: Schedules, shows_values: bool) -> None:
         """:param shows_values: whether the console shows the contents of records. The IDs of schedules are keys."""
         self._snapshot, self._schedules = snapshot, schedules
-        self._count = LISTED if shows_values else 0
+        self._count = MAX_LISTED_SCHEDULES if shows_values else 0
 
     async def rows(self, query: Query, reader: Caller) -> SchedulesResponse:
         numbers, rows = table(await self._schedules.statuses(reader), "topic", query)

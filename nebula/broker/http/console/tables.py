@@ -16,9 +16,9 @@ from nebula.model import NebulaError
 
 ROWS, MAX_PAGE_ROWS = 30, 500
 MAX_DIGITS = 100
-"""Digits of a number. Python refuses to read one of thousands."""
+"""The maximum number of digits in a number. Python refuses to parse one with thousands."""
 MAX_COMPARED_NAMES = 40
-"""Names on either side that are compared with a misspelt one. Each takes up to a tenth of a millisecond."""
+"""The number of neighboring names that are compared with a misspelt one. Each comparison takes up to 0.1 ms."""
 ActionBody = Mapping[str, object]
 """The parameters of an action, not yet validated. Read them with `text` and `body_integer`."""
 AnyRow = TypeVar("AnyRow")
@@ -91,21 +91,21 @@ def query_time(query: Query, name: str, now: float) -> float | None:
 def table(
     rows: Iterable[NamedRow], key: str, query: Query, by: str | None = None
 ) -> tuple[PageNumbers, list[NamedRow]]:
-    """One page of `rows`, whose name stands under `key`: those that contain `q`, in the order of `sort`.
+    """One page of `rows`, whose names are in the field `key`: those that contain `q`, in the order of `sort`.
 
     Without `sort` they are sorted by the key `by`, or stay in their order if that is empty.
 
     :raises BadRequest: there is no such key to sort by, or `rows` or `page` is invalid.
     """
     everything = list(rows)
-    part = query_text(query, "q").lower()
-    found = [row for row in everything if part in str(row[key]).lower()]
+    search_text = query_text(query, "q").lower()
+    found = [row for row in everything if search_text in str(row[key]).lower()]
     found = _sorted(found, query_text(query, "sort", key if by is None else by))
     return page_of(found, len(everything), query)
 
 
 def page_of(found: Sequence[AnyRow], total: int, query: Query) -> tuple[PageNumbers, list[AnyRow]]:
-    """The page that is asked for. `total`: all rows, also those that were not asked for."""
+    """The requested page of `found`. `total` is the number of rows before filtering."""
     size = number(query, "rows", ROWS, 1, MAX_PAGE_ROWS)
     page = number(query, "page", 1, 1, 1_000_000)
     return {"total": total, "found": len(found), "page": page}, list(found[(page - 1) * size : page * size])
@@ -140,22 +140,22 @@ def patch(old: object, new: object) -> object:
 
 def text(body: ActionBody, name: str) -> str:
     """A parameter that is a string. :raises BadRequest: it is missing, or has another type."""
-    found = body.get(name)
-    if not isinstance(found, str):
-        raise BadRequest(f"{name} is {found!r}.", "It must be a string.")
-    return found
+    value = body.get(name)
+    if not isinstance(value, str):
+        raise BadRequest(f"{name} is {value!r}.", "It must be a string.")
+    return value
 
 
 def body_integer(body: ActionBody, name: str, default: int, limit: int = 1 << 63) -> int:
     """A parameter that is a whole number. :raises BadRequest: it is not an integer, or too large."""
-    found = body.get(name)
-    if found is None:
+    value = body.get(name)
+    if value is None:
         return default
-    if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-        raise BadRequest(f"{name} is {found!r}.", "It must be an integer.")
-    if found > limit:
-        raise BadRequest(f"{name} is {found:,}.", "That is too large.")
-    return found
+    if not isinstance(value, int) or isinstance(value, bool) or value < 0:
+        raise BadRequest(f"{name} is {value!r}.", "It must be an integer.")
+    if value > limit:
+        raise BadRequest(f"{name} is {value:,}.", "That is too large.")
+    return value
 
 
 class ActionOutcome(NamedTuple):

@@ -1,5 +1,7 @@
 """The handlers of /api/tiers.
-Each leader reports its tiered partitions when asked, so nothing is gathered unless somebody looks."""
+
+Each leader reports its tiered partitions on request, so nothing is gathered while the page is unused.
+"""
 
 from __future__ import annotations
 
@@ -47,13 +49,13 @@ class TierHandlers:
         topics = [topic for topic in used if topic is not None and is_tiered(topic.configs)]
         reports = await self._gather(topics, "")
         summaries: list[TieredTopicRow] = []
-        everything: list[TieredPartitionRow] = []
+        all_partitions: list[TieredPartitionRow] = []
         async for topic in pace.through(topics, 15):
             partitions = self._partitions(topic, reports)
             summaries.append(_summary(topic, partitions))
-            everything += partitions
+            all_partitions += partitions
         numbers, rows = table(summaries, "topic", query)
-        return {**numbers, "url": self._url or None, "totals": _totals(everything), "rows": rows}
+        return {**numbers, "url": self._url or None, "totals": _totals(all_partitions), "rows": rows}
 
     async def one(self, name: str) -> TieredTopicResponse:
         """A topic's partitions. :raises BadRequest: there is no such topic, or it is not tiered."""

@@ -47,17 +47,23 @@ class TopicHandlers:
         self._snapshot = snapshot
         self._readers = readers
 
-    async def rows(self, query: Query, seen: Callable[[str], bool], pace: Pace) -> TopicsResponse:
-        """The list. `seen`: may the reader know of this topic?"""
-        internal, part, readers = query_text(query, "internal"), query_text(query, "q").lower(), await self._readers()
+    async def rows(self, query: Query, may_see: Callable[[str], bool], pace: Pace) -> TopicsResponse:
+        """The list of topics. `may_see` returns whether the reader may see a topic."""
+        internal, search_text, readers = (
+            query_text(query, "internal"),
+            query_text(query, "q").lower(),
+            await self._readers(),
+        )
         everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
-        topics = {name: topic async for name, topic in everything if (internal or not topic.is_internal) and seen(name)}
-        names = sorted(name for name in topics if part in name.lower())
-        if query_text(query, "sort", "topic") == "topic":  # then only the rows of the page are made
+        topics = {
+            name: topic async for name, topic in everything if (internal or not topic.is_internal) and may_see(name)
+        }
+        names = sorted(name for name in topics if search_text in name.lower())
+        if query_text(query, "sort", "topic") == "topic":  # in this order, only the page's rows need to be built
             numbers, names = page_of(names, len(topics), query)
             return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
-        made = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
-        numbers, rows = table(made, "topic", query)
+        all_rows = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
+        numbers, rows = table(all_rows, "topic", query)
         return {**numbers, "total": len(topics), "rows": rows}
 
     def _row(self, topic: Topic, readers: list[TopicReader]) -> TopicRow:
@@ -83,7 +89,7 @@ class TopicHandlers:
         }
 
     async def one(self, name: str) -> TopicResponse:
-        """A topic with its partitions, groups and configs, for nobody in particular.
+        """A topic with its partitions, groups and configs, before the reader's permissions are applied.
 
         :raises BadRequest: there is none of this name.
         """

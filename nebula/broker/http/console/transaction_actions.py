@@ -32,30 +32,31 @@ class TransactionAborter:
     _ask: Callable[[NodeName], Awaitable[LocalTransactions]]
     _check: Callable[[Caller, Operation, Resource, str], None]
 
-    async def abort(self, body: ActionBody, reader: Caller, doing: bool) -> ActionOutcome:
+    async def abort(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name = text(body, "transaction")
         self._check(reader, Operation.DESCRIBE, Resource.TRANSACTIONAL_ID, name)
         reports = await open_everywhere(self._snapshot, self._ask)
-        coordinated = {row[2]: row[1] for report in reports.values() for row in report["coordinated"]}
-        states = {row[2]: row[3] for report in reports.values() for row in report["coordinated"]}
+        transactions = [row for report in reports.values() for row in report["coordinated"]]
+        coordinated = {txn_id: producer_id for _age, producer_id, txn_id, _state, _timeout in transactions}
+        states = {txn_id: state for _age, _producer_id, txn_id, state, _timeout in transactions}
         if name in coordinated:
             self._check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
             if states[name] == "PrepareCommit":
                 raise _too_late(name)
-            if doing:
+            if execute:
                 await self._fence(name, reader)
         else:
             self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
-            # A transaction that any coordinator may still commit must not be ended behind its back.
+            # A transaction that a coordinator may still commit must not be ended without that coordinator.
             if not self._all_coordinators_in(reports):
                 raise BadRequest("A transaction coordinator is not responding.", "Retry when it is available.", 503)
             rows = [row for report in reports.values() for row in report["held"] if str(row[1]) == name]
             if not rows or rows[0][1] in coordinated.values() or max(row[0] for row in rows) < HANGING_TRANSACTION_S:
                 raise BadRequest(f"There is no open or hanging transaction {name!r}.", "It may have ended.", 404)
-            for _seconds, producer, topic, partition in rows if doing else ():
+            for _seconds, producer, topic, partition in rows if execute else ():
                 await self._write_marker(producer, topic, partition, reader)
         return ActionOutcome(
-            f"The transaction {name} {'was' if doing else 'would be'} aborted.",
+            f"The transaction {name} {'was' if execute else 'would be'} aborted.",
             shlex.join(["nebula", "txn", "abort", name]),
             warning=(
                 "read_committed consumers never receive its records, and its producer must start a new transaction."
@@ -77,8 +78,8 @@ class TransactionAborter:
             """Precede each attempt. The one that begins the abort gets a retriable error."""
             nonlocal needs_proof
             if needs_proof:
-                asked = {"transactional_ids": [name]}
-                described = await run("DescribeTransactions", asked, reader, "transaction_states", coordinator)
+                body = {"transactional_ids": [name]}
+                described = await run("DescribeTransactions", body, reader, "transaction_states", coordinator)
                 state = described["transaction_states"][0]["transaction_state"]
                 if state not in ("Ongoing", *ABORTED):
                     raise _too_late(name)

@@ -23,8 +23,8 @@ from nebula.cluster.topics import INTERNAL
 from nebula.model import NebulaError, NodeName
 
 MAX_REPORTED_ROWS = 2000
-"""Rows of each kind that a node tells: the oldest."""
-NAMED = 20
+"""The maximum number of rows of each kind that a node reports. It reports the oldest."""
+MAX_LISTED_NAMES = 20
 
 
 async def open_here(coordinators: TransactionCoordinators, health_checks: HealthChecks) -> LocalTransactions:
@@ -46,7 +46,7 @@ async def open_everywhere(
 ) -> dict[NodeName, LocalTransactions]:
     """The reports of all nodes that respond."""
 
-    async def one(name: NodeName) -> LocalTransactions | None:
+    async def fetch(name: NodeName) -> LocalTransactions | None:
         try:
             # Earlier releases have no such call.
             return await ask(name) if "troubles" in snapshot.nodes[name].gauges else None
@@ -54,7 +54,7 @@ async def open_everywhere(
             return None
 
     names = sorted(snapshot.reporting)
-    responses = await gatherResults([Deferred.fromCoroutine(one(name)) for name in names])
+    responses = await gatherResults([Deferred.fromCoroutine(fetch(name)) for name in names])
     return {name: each for name, each in zip(names, responses, strict=True) if each is not None}
 
 
@@ -62,10 +62,13 @@ async def transactions(
     snapshot: ClusterSnapshot,
     ask: Callable[[NodeName], Awaitable[LocalTransactions]],
     all_readers: Awaitable[Mapping[str, list[TopicReader]]],
-    seen: Callable[[str], bool],
+    may_see: Callable[[str], bool],
     query: Query,
 ) -> TransactionsResponse:
-    """The list. `all_readers`: the groups of each topic. `seen`: may whoever asks know of this transactional id?"""
+    """The list of open transactions.
+
+    `all_readers` has the groups of each topic. `may_see` returns whether the reader may see a transactional ID.
+    """
     readers = await all_readers
     reports = await open_everywhere(snapshot, ask)
     rows: dict[int, TransactionRow] = {}
@@ -74,12 +77,13 @@ async def transactions(
     for seconds, producer, topic, index in (row for each in reports.values() for row in each["held"]):
         state = "Hanging" if seconds >= HANGING_TRANSACTION_S else "Unknown"
         row = rows.setdefault(producer, _transaction(str(producer), producer, state, seconds, None))
-        if topic not in INTERNAL and len(row["holds_up"]) < NAMED:
+        if topic not in INTERNAL and len(row["holds_up"]) < MAX_LISTED_NAMES:
             row["holds_up"] = sorted([*row["holds_up"], f"{topic}-{index}"])
-            row["groups"] = sorted({*row["groups"], *(each["group"] for each in readers.get(topic, [])[:NAMED])})[
-                :NAMED
-            ]
-    numbers, page = table((row for row in rows.values() if seen(row["transaction"])), "transaction", query, "-open_s")
+            groups = (each["group"] for each in readers.get(topic, [])[:MAX_LISTED_NAMES])
+            row["groups"] = sorted({*row["groups"], *groups})[:MAX_LISTED_NAMES]
+    numbers, page = table(
+        (row for row in rows.values() if may_see(row["transaction"])), "transaction", query, "-open_s"
+    )
     silent = [name for name in snapshot.nodes if name not in reports]
     incomplete = f"{' and '.join(silent)} did not report open transactions." if silent else None
     if any(MAX_REPORTED_ROWS in (len(each["coordinated"]), len(each["held"])) for each in reports.values()):

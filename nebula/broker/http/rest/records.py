@@ -61,20 +61,23 @@ from nebula.wire import bodies, errors
 VERSIONS = {"InitProducerId": 1, "Produce": 9, "ListOffsets": 5, "Fetch": 11}
 CLIENT_ID = "http"
 """The client ID of HTTP requests in quotas and the audit log."""
-RETRY_TIMEOUT_S, CALL_S, AGAIN_S = 20.0, forward_kafka_request.timeout_s, 0.05
+RETRY_TIMEOUT_S, CALL_S, RETRY_PAUSE_S = 20.0, forward_kafka_request.timeout_s, 0.05
 """The time allowed for finding a responsive leader, the timeout of one request, and the pause between retries."""
-WAIT_MS, QUIET_S = 2000, 10.0
+WAIT_MS, KEEP_ALIVE_S = 2000, 10.0
 """How long a stream's fetch waits for records, and the idle seconds after which a keep-alive comment is sent."""
-PIECE = 256 << 10
+CHUNK_BYTES = 256 << 10
 """Bytes that are fetched from a leader at once, and that are written out at once."""
 MAX_READERS = 64
-"""Responses with lines or events that are being sent."""
+"""The maximum number of concurrent responses with lines or events."""
 MAX_STREAM_PARTITIONS = 500
 """Partitions of a stream: its event id must fit into a request header."""
 MAX_TABLE_RESPONSES = 4
 """The maximum number of concurrent table responses. Each has its own process."""
-EXACT = 32
-"""Partitions up to which each event of a stream has its place. With more only the last of a piece has: it is long."""
+MAX_PARTITIONS_WITH_EVENT_IDS = 32
+"""The number of partitions up to which every event has an ID.
+
+With more, IDs are long, so only the last event of a chunk has one.
+"""
 SAMPLED_RECORDS = 200
 SAMPLED_PARTITIONS = 16
 MAX_NOTICE_LENGTH = 1000
@@ -106,9 +109,9 @@ class HttpReading:
     ends: dict[int, Offset] | None
     """The offset at which to stop in each partition; None for a stream."""
     left: float
-    """Records."""
+    """The number of records that are still wanted."""
     whole: bool
-    """Partitions that are added are read too."""
+    """Whether the whole topic is read, including partitions that are added later."""
     schemas: SchemaRegistry | None
     """The registry for decoding; None if nothing is decoded."""
     tag: str = ""
@@ -136,14 +139,16 @@ class HttpReading:
         for record in self.records(index, row):
             line = self._line(index, record)
             if self.ends is None:
-                line = f"{self.event_id() if len(self.offsets) <= EXACT else ''}data: {line}\n"
+                line = f"{self.event_id() if len(self.offsets) <= MAX_PARTITIONS_WITH_EVENT_IDS else ''}data: {line}\n"
             lines.append(line + "\n")
             size += len(line)
-            if size >= PIECE:
+            if size >= CHUNK_BYTES:
                 yield "".join(lines).encode()
                 lines, size = [], 0
         yield "".join(
-            [*lines, self.event_id() + "\n"] if self.ends is None and len(self.offsets) > EXACT else lines
+            [*lines, self.event_id() + "\n"]
+            if self.ends is None and len(self.offsets) > MAX_PARTITIONS_WITH_EVENT_IDS
+            else lines
         ).encode()
 
     def event_id(self) -> str:
@@ -197,7 +202,7 @@ class RelayedLookup:
         return (await self.resolve("earliest", [tp.partition]))[tp.partition]
 
     async def gather(self, tasks: Sequence[Callable[[], Coroutine[Any, Any, None]]]) -> None:
-        for succeeded, outcome in await _some_at_once(tasks):
+        for succeeded, outcome in await _run_in_batches(tasks):
             if not succeeded:
                 outcome.raiseException()
 
@@ -250,6 +255,8 @@ class TopicRecreated(RecordRequestRefused):
 
 
 class HttpRecords:
+    """Serves /topics/TOPIC/records."""
+
     def __init__(
         self,
         cluster: ClusterView,
@@ -275,7 +282,7 @@ class HttpRecords:
         self._readers = self._turn = 0
         forward_kafka_request.serve(calls, self._handle_relayed)
 
-    async def answer(self, call: HttpCall, caller: Caller, still: Callable[[], object]) -> HttpReply:
+    async def answer(self, call: HttpCall, caller: Caller, check_credentials: Callable[[], object]) -> HttpReply:
         """:param still: fails once the caller's credentials are no longer valid.
 
         :raises RecordRequestRefused: with the reason.
@@ -291,13 +298,13 @@ class HttpRecords:
         name, posts = call.path[1], call.method == "POST"
         check_parameters(call, PUBLISH_PARAMETERS if posts else READ_PARAMETERS)
         self.admit(caller, Operation.WRITE if posts else Operation.READ, name)
-        return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, still))
+        return await (self._publish(call, name, caller) if posts else self._read(call, name, caller, check_credentials))
 
     def admit(self, caller: Caller, operation: Operation, name: str) -> None:
         """:raises RecordRequestRefused: the caller lacks this permission on a topic, or has exceeded its quota."""
         if not self._authorizer.may(caller, operation, Resource.TOPIC, name):
             raise RecordRequestRefused(403, self._authorizer.denied(caller, operation, Resource.TOPIC, name))
-        seconds = self._held(caller, "Produce" if operation is Operation.WRITE else "Fetch")
+        seconds = self._throttled_s(caller, "Produce" if operation is Operation.WRITE else "Fetch")
         if seconds:
             raise RecordRequestRefused(429, f"The quota is exceeded. Retry in {seconds:.1f} s.", seconds)
 
@@ -334,8 +341,10 @@ class HttpRecords:
                 )
             else:
                 with producer.reserving(len(frame)) if producer else nullcontext():
-                    asked = self._calls.ask(node, forward_kafka_request, base64.b64encode(frame).decode(), *identity)
-                    encoded = base64.b64decode(await asked)
+                    forwarded = self._calls.ask(
+                        node, forward_kafka_request, base64.b64encode(frame).decode(), *identity
+                    )
+                    encoded = base64.b64decode(await forwarded)
         except (NebulaError, TimeoutError):
             return None
         response = wire.decode_response(key, VERSIONS[name], memoryview(encoded))[1]
@@ -351,15 +360,15 @@ class HttpRecords:
         partitions = topic.partitions if (topic := self._cluster.topic(data["name"])) is not None else ()
         return [partitions[row["index"]].group for row in data["partition_data"] if row["index"] < len(partitions)]
 
-    def _held(self, caller: Caller, name: str) -> float:
+    def _throttled_s(self, caller: Caller, name: str) -> float:
         return max(0.0, self._throttled.get((caller.principal, name), -math.inf) - self._clock.seconds())
 
     def _leader(self, topic: Topic, index: int) -> NodeName | None:
         """:raises RecordRequestRefused: the topic is gone."""
-        now = self._cluster.topic(topic.name)
-        if now is None or now.topic_id != topic.topic_id:
+        current = self._cluster.topic(topic.name)
+        if current is None or current.topic_id != topic.topic_id:
             raise RecordRequestRefused(404, f"The topic {topic.name} was deleted.")
-        return self._cluster.live_leader(now.partitions[index].group)[0]
+        return self._cluster.live_leader(current.partitions[index].group)[0]
 
     async def _call_with_retries(
         self, node: Callable[[], NodeName | None], name: str, body: dict[str, Any], caller: Caller, *rows: str
@@ -374,15 +383,15 @@ class HttpRecords:
             if row is not None and not row["error_code"]:
                 return row
             _raise_unless_retriable(row, self._clock.seconds() > until)
-            await pause(self._clock, AGAIN_S)
+            await pause(self._clock, RETRY_PAUSE_S)
 
     async def topic(self, name: str, create: bool) -> Topic:
-        """:param create: it is made if it is not there."""
+        """Return a topic. With `create`, a missing one is created."""
         cluster, until = self._cluster, self._clock.seconds() + RETRY_TIMEOUT_S
         try:
             validate_name(name)
-        except BadTopicName as wrong:
-            raise RecordRequestRefused(400, str(wrong)) from None
+        except BadTopicName as error:
+            raise RecordRequestRefused(400, str(error)) from None
         if cluster.topic(name) is None:
             await cluster.wait_for_controller()
         while (topic := cluster.topic(name)) is None:
@@ -395,7 +404,7 @@ class HttpRecords:
                 raise RecordRequestRefused(
                     503, f"The topic {name} cannot be created: {refused or 'the request timed out'}"
                 )
-            await cluster.wait_until(lambda: cluster.topic(name) is not None, 10 * AGAIN_S)
+            await cluster.wait_until(lambda: cluster.topic(name) is not None, 10 * RETRY_PAUSE_S)
         return topic
 
     def may_create(self, name: str, caller: Caller) -> bool:
@@ -443,7 +452,7 @@ class HttpRecords:
                 for at, number in enumerate(numbers):
                     offsets[number] = result(number, index, row["base_offset"] + at)
 
-        for sent, outcome in await _some_at_once([partial(send, index) for index in batches]):
+        for sent, outcome in await _run_in_batches([partial(send, index) for index in batches]):
             if not sent:  # the producer is not reused, because its sequence numbers are unknown
                 outcome.trap(NebulaError)
                 return RecordRequestRefused.reply(outcome.value, **({"records": offsets} if many else {}))
@@ -460,32 +469,34 @@ class HttpRecords:
 
         return RelayedLookup(topic, call_leader, self._in_thread)
 
-    async def _read(self, call: HttpCall, name: str, caller: Caller, still: Callable[[], object]) -> HttpReply:
-        asked = {key: values[-1] for key, values in call.query.items()}
-        form = asked.get("format") or ("events" if call.accepts_events else "lines")
+    async def _read(
+        self, call: HttpCall, name: str, caller: Caller, check_credentials: Callable[[], object]
+    ) -> HttpReply:
+        parameters = {key: values[-1] for key, values in call.query.items()}
+        form = parameters.get("format") or ("events" if call.accepts_events else "lines")
         if form not in ("lines", "events", *FORMATS):
             raise RecordRequestRefused(400, f"format must be one of lines, events, {', '.join(FORMATS)}.")
         follows = form == "events"
-        limit = whole_number("limit", asked["limit"]) if "limit" in asked else math.inf
+        limit = whole_number("limit", parameters["limit"]) if "limit" in parameters else math.inf
         schemas = self._schemas if flag(call, "decode") else None
         last_event = call.headers.get("last-event-id") if follows else None
         topic = await self._topic_to_read(name, resumes=bool(last_event) and call.accepts_events)
         chosen = {checked_partition(whole_number("partition", each), topic) for each in call.query.get("partition", ())}
         indexes = sorted(chosen) or range(len(topic.partitions))
-        if follows and ("until" in asked or len(indexes) > MAX_STREAM_PARTITIONS):
+        if follows and ("until" in parameters or len(indexes) > MAX_STREAM_PARTITIONS):
             raise RecordRequestRefused(
                 400, f"A stream cannot have `until`, and can follow at most {MAX_STREAM_PARTITIONS} partitions."
             )
         position = partial(self._lookup(topic, caller).position, indexes=indexes, now_ms=self._clock.wall_ms())
         preamble = ""
         try:
-            offsets = await position("from", last_event or asked.get("from", "latest" if follows else "earliest"))
+            offsets = await position("from", last_event or parameters.get("from", "latest" if follows else "earliest"))
         except TopicRecreated:
             if not follows:
                 raise
             offsets = await position("from", "earliest")
             preamble = RESET_EVENT
-        ends = None if follows else await position("until", asked.get("until", "latest"))
+        ends = None if follows else await position("until", parameters.get("until", "latest"))
         # Nodes of earlier releases would refuse an event id with a tag.
         tag = (
             f"@{topic_tag(topic)}"
@@ -497,14 +508,14 @@ class HttpRecords:
         if schemas is not None or form in FORMATS:
             await self._schemas.catch_up()
         if form in FORMATS:
-            pieces = self._table(reading, form, _table_options(call, asked), still)
+            pieces = self._table(reading, form, _table_options(call, parameters), check_credentials)
             notices = await anext(pieces)  # until here a refusal can have a status
             return HttpReply(200, FORMATS[form], pieces, _notice_header(notices.decode()))
         reshaped = schemas is not None and as_declared is None and await schemas.reshapes(name)
         if self._readers >= MAX_READERS:
             raise RecordRequestRefused(503, f"This node already has {MAX_READERS} readers. Retry, or use another node.")
         headers = _notice_header(RESHAPED.format(option="as_declared=true") if reshaped else "")
-        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, preamble, still), headers)
+        return HttpReply(200, EVENTS if follows else LINES, self._pieces(reading, preamble, check_credentials), headers)
 
     async def _topic_to_read(self, name: str, resumes: bool) -> Topic:
         """:param resumes: an `EventSource` has read this topic before.
@@ -524,7 +535,7 @@ class HttpRecords:
         return replace(reading, offsets=offsets, ends=await lookup.resolve("latest", indexes), left=math.inf)
 
     async def _table(
-        self, reading: HttpReading, form: str, shape: dict[str, Any], still: Callable[[], object]
+        self, reading: HttpReading, form: str, shape: dict[str, Any], check_credentials: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
         """Stream the output of `table_process`.
         The first chunk holds its notices, and comes once the column types are known."""
@@ -544,25 +555,25 @@ class HttpRecords:
             reading.offsets[index] = max(header.end_offset for _at, header in walk(data))
             return base64.b64decode(text)
 
-        async def once(task: str, reading: HttpReading) -> AsyncGenerator[bytes, None]:
-            anew = replace(reading, offsets=dict(reading.offsets))
-            async for rows in self._fetches(anew):
-                still()
+        async def run_pass(task: str, reading: HttpReading) -> AsyncGenerator[bytes, None]:
+            copy = replace(reading, offsets=dict(reading.offsets))
+            async for rows in self._fetches(copy):
+                check_credentials()
                 for row in rows:
-                    yield await self._waiting(partial(pass_on, task, anew, row))
+                    yield await self._waiting(partial(pass_on, task, copy, row))
 
         try:
             await self._waiting(lambda: process.do("begin", name, form, reading.left, shape, self._schemas.texts(name)))
-            async for _nothing in once("look", reading):
+            async for _nothing in run_pass("look", reading):
                 pass
             if await self._waiting(partial(process.do, "is_empty")):
-                async for _nothing in once("sample", await self._newest(reading)):
+                async for _nothing in run_pass("sample", await self._newest(reading)):
                     pass
             text, again, notices = await self._waiting(partial(process.do, "settle"))
             yield "; ".join(notices)[:MAX_NOTICE_LENGTH].encode("unicode_escape")
             yield base64.b64decode(text)
             if again:
-                async for piece in once("write", reading):
+                async for piece in run_pass("write", reading):
                     yield piece
             yield await self._waiting(lambda: base64.b64decode(process.do("close")))
         except RegistryRefusal as refused:
@@ -572,7 +583,7 @@ class HttpRecords:
             self._waiting(process.stop)
 
     async def _pieces(
-        self, reading: HttpReading, preamble: str, still: Callable[[], object]
+        self, reading: HttpReading, preamble: str, check_credentials: Callable[[], object]
     ) -> AsyncGenerator[bytes, None]:
         """Stream the response. Nothing more is fetched or decoded until the client has read the previous chunk."""
         self._readers += 1
@@ -580,13 +591,13 @@ class HttpRecords:
             yield f"retry: 1000\n{reading.event_id()}{preamble}\n".encode() if reading.ends is None else b""
             sent = self._clock.seconds()
             async for rows in self._fetches(reading):
-                still()
+                check_credentials()
                 for row in rows:
                     pieces = reading.lines(row["partition_index"], row)
                     while (piece := await self._in_thread(partial(next, pieces, None))) is not None:
                         sent = self._clock.seconds()
                         yield piece
-                quiet = reading.ends is None and self._clock.seconds() - sent > QUIET_S
+                quiet = reading.ends is None and self._clock.seconds() - sent > KEEP_ALIVE_S
                 sent = self._clock.seconds() if quiet else sent
                 yield b": still here\n\n" if quiet else b""  # also so that a client that has gone is noticed
             if reading.ends is None:  # `limit` is reached, and a browser would fetch as many again a second later
@@ -597,7 +608,7 @@ class HttpRecords:
     async def _fetches(self, reading: HttpReading) -> AsyncGenerator[list[dict[str, Any]], None]:
         """Rows with records. A range is read partition by partition; a stream has one fetch waiting at each leader."""
         arrived: DeferredQueue[tuple[NodeName | None, Any]] = DeferredQueue()
-        flying: dict[NodeName | None, list[int]] = {}
+        in_flight: dict[NodeName | None, list[int]] = {}
         topic, offsets, ends = reading.topic, reading.offsets, reading.ends
         order, failing = dict.fromkeys(offsets), dict[int, float]()
 
@@ -605,26 +616,26 @@ class HttpRecords:
             arrived.put((node, rows))
 
         while reading.left:
-            now = self._cluster.topic(topic.name)
+            current = self._cluster.topic(topic.name)
             for index in (
-                range(len(offsets), min(len(now.partitions), MAX_STREAM_PARTITIONS))
-                if now and ends is None and reading.whole
+                range(len(offsets), min(len(current.partitions), MAX_STREAM_PARTITIONS))
+                if current and ends is None and reading.whole
                 else ()
             ):
                 offsets[index], order[index] = 0, None
             wanted = list(order) if ends is None else [index for index in order if offsets[index] < ends[index]][:1]
             if not wanted:
                 return
-            busy, idle = {index for each in flying.values() for index in each}, dict[NodeName | None, list[int]]()
+            busy, idle = {index for each in in_flight.values() for index in each}, dict[NodeName | None, list[int]]()
             for index in (index for index in wanted if index not in busy):
                 idle.setdefault(self._leader(topic, index), []).append(index)
-            for node in idle.keys() - flying.keys():
-                flying[node] = idle[node]
+            for node in idle.keys() - in_flight.keys():
+                in_flight[node] = idle[node]
                 Deferred.fromCoroutine(self._fetch(reading, node, idle[node])).addBoth(arrive, node)
             node, rows = await arrived.get()
             if not isinstance(rows, dict):
                 rows.raiseException()
-            for index in flying.pop(node):
+            for index in in_flight.pop(node):
                 row = rows.get(index)
                 if row is None or row["error_code"]:
                     _raise_unless_retriable(
@@ -635,13 +646,13 @@ class HttpRecords:
                 if row["records"] and ends is None:  # the others have their turn first next time
                     order[index] = order.pop(index)
                 elif ends is not None and not row["records"] and row["last_stable_offset"] >= ends[index]:
-                    offsets[index] = ends[index]  # only what no client sees was left
+                    offsets[index] = ends[index]  # only markers and aborted records were left
             yield [row for row in rows.values() if row["records"]]
 
     async def _fetch(self, reading: HttpReading, node: NodeName | None, indexes: list[int]) -> dict[int, Any]:
         while True:
-            if self._held(reading.caller, "Fetch"):
-                await pause(self._clock, self._held(reading.caller, "Fetch"))
+            if self._throttled_s(reading.caller, "Fetch"):
+                await pause(self._clock, self._throttled_s(reading.caller, "Fetch"))
             offsets = {each: reading.offsets[each] for each in indexes}
             body = _fetch_body(reading.topic.name, offsets, WAIT_MS if reading.ends is None else 100)
             response = await self._call(node, "Fetch", body, reading.caller)
@@ -651,17 +662,19 @@ class HttpRecords:
             row["partition_index"]: row for each in (response or {}).get("responses", ()) for row in each["partitions"]
         }
         if not rows or any(row["error_code"] for row in rows.values()):
-            await pause(self._clock, AGAIN_S)
+            await pause(self._clock, RETRY_PAUSE_S)
         return rows
 
 
 def _fetch_body(topic: str, offsets: Mapping[int, Offset], wait_ms: int) -> dict[str, Any]:
-    partitions = [{"partition": each, "fetch_offset": offsets[each], "partition_max_bytes": PIECE} for each in offsets]
+    partitions = [
+        {"partition": each, "fetch_offset": offsets[each], "partition_max_bytes": CHUNK_BYTES} for each in offsets
+    ]
     return {
         "replica_id": -1,
         "max_wait_ms": wait_ms,
         "min_bytes": 1,
-        "max_bytes": PIECE,
+        "max_bytes": CHUNK_BYTES,
         "isolation_level": 1,
         "session_epoch": -1,
         "topics": [{"topic": topic, "partitions": partitions}],
@@ -670,12 +683,12 @@ def _fetch_body(topic: str, offsets: Mapping[int, Offset], wait_ms: int) -> dict
     }
 
 
-def _table_options(call: HttpCall, asked: Mapping[str, str]) -> dict[str, Any]:
+def _table_options(call: HttpCall, parameters: Mapping[str, str]) -> dict[str, Any]:
     if not all("=" in each for each in call.query.get("type", ())):
         raise RecordRequestRefused(400, "type must be FIELD=TYPE, such as type=at=timestamp.")
     return {
-        "values": asked.get("values", "auto"),
-        "on_invalid": asked.get("on_invalid", asked.get("odd", "error")),
+        "values": parameters.get("values", "auto"),
+        "on_invalid": parameters.get("on_invalid", parameters.get("odd", "error")),
         "types": dict(each.rpartition("=")[::2] for each in call.query.get("type", ())) or None,
         "escape_formulas": flag(call, "escape_formulas"),
         "round_fractions": bool(flag(call, "round_fractions")),
@@ -687,12 +700,12 @@ def _notice_header(text: str) -> dict[str, str]:
     return {"nebula-notice": text} if text else {}
 
 
-async def _some_at_once(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, Any]]:
+async def _run_in_batches(tasks: Sequence[Callable[[], Any]]) -> list[tuple[bool, Any]]:
     """Run coroutines, 32 at a time: a topic may have more partitions than a link takes calls.
     After a failure no more are begun."""
     outcomes: list[tuple[bool, Any]] = []
     for at in range(0, len(tasks), 32):
-        if all(good for good, _outcome in outcomes):
+        if all(succeeded for succeeded, _outcome in outcomes):
             outcomes += await DeferredList(
                 [Deferred.fromCoroutine(task()) for task in tasks[at : at + 32]], consumeErrors=True
             )

@@ -52,7 +52,7 @@ MAX_PENDING_REQUESTS = 200
 """The maximum number of concurrent requests. Further ones get 503, which clients retry."""
 MAX_CACHE_BYTES = 16 << 20
 """The maximum size of the cached results of the parser. Every producer sends its schemas again when it starts."""
-AVOID_LEADER_S = 60.0
+DECODER_BACKOFF_S = 60.0
 NO_LEADER = f"The topic {SCHEMAS_TOPIC} has no leader right now, or cannot accept a write"
 NOT_ON_DISK = "but no quorum has it on disk yet; a disk may be full"
 Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
@@ -60,18 +60,20 @@ Aside = Callable[[Callable[[], Any]], Awaitable[Any]]
 
 
 class TaskProcess:
-    """A process that does tasks (`nebula.schemas.__main__`), started when needed.
-    `do` waits for it: not on the reactor's thread."""
+    """A subprocess that runs tasks (`nebula.schemas.__main__`), and is started when needed.
+
+    `do` blocks, so do not call it on the reactor's thread.
+    """
 
     def __init__(self, module: str = "nebula.schemas", remembers: bool = False) -> None:
-        """:param remembers: the same task has the same result, and is done once."""
+        """:param remembers: cache the results, for tasks that are deterministic."""
         self._module, self._remembers = module, remembers
         self._process: subprocess.Popen[bytes] | None = None
         self._folder: TemporaryDirectory[str] | None = None
         """The directory for the process's temporary files, which it cannot remove itself if it is killed."""
         self._lock = threading.Lock()
         self._stopped = False
-        self._answers: dict[bytes, bytes] = {}
+        self._cached_responses: dict[bytes, bytes] = {}
         self._size = 0
 
     def do(self, *task: Any) -> Any:
@@ -79,14 +81,14 @@ class TaskProcess:
         line = json.dumps(task).encode() + b"\n"
         key = sha256(line).digest() if self._remembers else b""
         with self._lock:
-            payload = self._answers.get(key) or self._ask(line)
+            payload = self._cached_responses.get(key) or self._ask(line)
             response = json.loads(payload)
             if "result" not in response:
                 raise RegistryRefusal(response["number"], response["text"])
-            if self._remembers and key not in self._answers:
+            if self._remembers and key not in self._cached_responses:
                 if self._size > MAX_CACHE_BYTES:
-                    self._answers, self._size = {}, 0
-                self._answers[key], self._size = payload, self._size + len(payload) + 200
+                    self._cached_responses, self._size = {}, 0
+                self._cached_responses[key], self._size = payload, self._size + len(payload) + 200
         return response["result"]
 
     def _ask(self, line: bytes) -> bytes:
@@ -123,7 +125,7 @@ class TaskProcess:
         return self._process
 
     def _end(self) -> int:
-        """Wait for its end, and tidy up. Returns its exit code."""
+        """Wait for the process to exit, and remove its files. Return its exit code."""
         process, self._process = self._process, None
         if process is not None:
             with suppress(OSError), process:
@@ -133,7 +135,7 @@ class TaskProcess:
         return process.wait() if process is not None else 0
 
     def tick(self) -> None:
-        """Tidy up if it has ended by itself."""
+        """Clean up if the process has exited by itself."""
         if self._process is not None and self._lock.acquire(blocking=False):
             if self._process is not None and self._process.poll() is not None:
                 self._end()
@@ -160,7 +162,7 @@ class CallerPermissions(NamedTuple):
         return self.authorizer.denied(self.caller, Operation[operation], *_resource(topic))
 
 
-def _belongs(subject: str, topic: str) -> bool:
+def _belongs_to_topic(subject: str, topic: str) -> bool:
     return context_of(subject)[1].startswith(f"{topic}-")
 
 
@@ -169,6 +171,8 @@ def _resource(topic: str | None) -> tuple[Resource, str]:
 
 
 class SchemaRegistry(NodeService):
+    """One node's schema registry."""
+
     def __init__(
         self,
         schemas: SchemaTopic,
@@ -189,8 +193,8 @@ class SchemaRegistry(NodeService):
         self._turns = Turns(clock)
         self._deciding = DeferredLock()
         self._waiting = 0
-        self._shunned: dict[str, float] = {}
-        """Topics with a value that the decoder did not survive, and until when theirs are not decoded."""
+        self._undecodable_until: dict[str, float] = {}
+        """The topics with a value that crashed the decoder, and the time until which their values are not decoded."""
         self._calls = calls
 
     def serve_peers(self) -> None:
@@ -216,7 +220,7 @@ class SchemaRegistry(NodeService):
             raise RegistryRefusal(50301, "Too many requests are already waiting")
         self._waiting += 1
         try:
-            return await (self._change if request.changes else self._question)(request, caller)
+            return await (self._change if request.changes else self._answer_read)(request, caller)
         finally:
             self._waiting -= 1
 
@@ -240,7 +244,7 @@ class SchemaRegistry(NodeService):
     def _parse(self, *task: Any) -> Awaitable[Any]:
         return self._in_thread(partial(self._parser.do, *task))
 
-    async def _question(self, request: RegistryRequest, caller: Caller) -> Any:
+    async def _answer_read(self, request: RegistryRequest, caller: Caller) -> Any:
         name = request.route()[0]
         # The same id may have come to be in the subject's own context meanwhile.
         if name == "by_guid" or (name == "by_id" and len(self._schemas.store.last_ids) <= 1):
@@ -259,7 +263,7 @@ class SchemaRegistry(NodeService):
     async def _change(self, request: RegistryRequest, caller: Caller) -> Any:
         identity = caller.principal, caller.host.removeprefix("/")
         payload = request.method, list(request.path), request.query, request.body, *identity
-        until, why = self._clock.seconds() + CHANGE_S, NO_LEADER
+        until, reason = self._clock.seconds() + CHANGE_S, NO_LEADER
         while self._clock.seconds() < until:
             if self._schemas.topic is None and await self._schemas.catch_up() and self._schemas.topic is None:
                 call = self._call(request, caller)
@@ -274,8 +278,10 @@ class SchemaRegistry(NodeService):
             leader, topic = self._schemas.leader, self._schemas.topic
             if leader is not None and topic is not None:
                 try:
-                    asked = self._cluster.ask_leader(topic.partitions[0].group, change_schema_registry, *payload)
-                    result = await (asked if leader == self._cluster.me.node else self._while_leading(leader, asked))
+                    forwarded = self._cluster.ask_leader(topic.partitions[0].group, change_schema_registry, *payload)
+                    result = await (
+                        forwarded if leader == self._cluster.me.node else self._while_leading(leader, forwarded)
+                    )
                 except NebulaError as error:
                     # Done twice, a deletion might delete two latest versions.
                     if request.method == "DELETE" and not isinstance(error, OtherTerm):
@@ -285,11 +291,11 @@ class SchemaRegistry(NodeService):
                     raise RegistryRefusal(result["number"], result["text"])
                 if "answer" in result:
                     return result["answer"]
-                why = f"{NO_LEADER}: {result['again']}"
+                reason = f"{NO_LEADER}: {result['again']}"
             await pause(self._clock, AGAIN_S)
-        raise RegistryRefusal(50301, why)
+        raise RegistryRefusal(50301, reason)
 
-    async def _while_leading(self, leader: NodeName, asked: Deferred[dict[str, Any]]) -> dict[str, Any]:
+    async def _while_leading(self, leader: NodeName, call: Deferred[dict[str, Any]]) -> dict[str, Any]:
         """The response to a forwarded change. A hung leader is awaited only until another is elected.
 
         :raises NebulaError: there is no response.
@@ -301,11 +307,11 @@ class SchemaRegistry(NodeService):
             if self._schemas.leader in (leader, None):
                 timer = self._clock.callLater(LEADER_CHECK_INTERVAL_S, check_leader)
             else:
-                asked.cancel()
+                call.cancel()
 
         timer = self._clock.callLater(LEADER_CHECK_INTERVAL_S, check_leader)
         try:
-            return await asked
+            return await call
         except CancelledError:
             raise NotLeading(f"{leader} did not respond, and is no longer the leader") from None
         finally:
@@ -353,7 +359,7 @@ class SchemaRegistry(NodeService):
         return {"answer": response}
 
     def _configs(self) -> Any:
-        """The topic's. :raises RegistryRefusal: nothing may be written to it."""
+        """The configs of `_schemas`. :raises RegistryRefusal: the topic accepts no writes."""
         configs = self._schemas.topic.configs if self._schemas.topic is not None else {}
         if effective_config(configs, "nebula.mirror"):
             raise RegistryRefusal(
@@ -374,7 +380,7 @@ class SchemaRegistry(NodeService):
         return configs
 
     def catch_up(self) -> Deferred[bool]:
-        """Fires once the schemas of all records that are stored now are known here, if that can be had."""
+        """Fires once this node knows the schemas of all records that are stored now, or has failed to catch up."""
         return self._schemas.catch_up()
 
     def describes(self, topic: str) -> bool:
@@ -395,9 +401,11 @@ class SchemaRegistry(NodeService):
         The keys are GUIDs, "key ID", "value ID" and "latest". " ID" also finds the schemas of other topics.
         """
         store, found, size = self._schemas.store, dict[str, SchemaText](), 0
-        for subject in sorted(store.subjects.copy(), key=lambda each: (not _belongs(each, topic), context_of(each)[0])):
+        for subject in sorted(
+            store.subjects.copy(), key=lambda each: (not _belongs_to_topic(each, topic), context_of(each)[0])
+        ):
             for each in store.versions(subject, deleted=True):
-                if size < MAX_CACHE_BYTES and (not self._authorizer.enabled or _belongs(subject, topic)):
+                if size < MAX_CACHE_BYTES and (not self._authorizer.enabled or _belongs_to_topic(subject, topic)):
                     with suppress(RegistryRefusal):
                         text = found[each.guid] = store.text(subject, each.content)
                         for part in (part for part in ("key", "value") if may_describe(subject, topic, part)):
@@ -419,10 +427,10 @@ class SchemaRegistry(NodeService):
         schema's fields.
         """
         framed, store = parse_framing(data, headers, part), self._schemas.store
-        if framed is None or self._shunned.get(topic, 0) > self._clock.seconds():
+        if framed is None or self._undecodable_until.get(topic, 0) > self._clock.seconds():
             return None
         found = store.named(framed[0], f"{topic}-{part}")
-        found = [each for each in found if not self._authorizer.enabled or _belongs(each.subject, topic)]
+        found = [each for each in found if not self._authorizer.enabled or _belongs_to_topic(each.subject, topic)]
         if isinstance(framed[0], int) and may_be_long(data):
             found = [each for each in found if may_describe(each.subject, topic, part)]
         if not found:
@@ -436,6 +444,6 @@ class SchemaRegistry(NodeService):
             )
         except RegistryRefusal as refused:
             if refused.number == 42209:
-                self._shunned[topic] = self._clock.seconds() + AVOID_LEADER_S
+                self._undecodable_until[topic] = self._clock.seconds() + DECODER_BACKOFF_S
             return None
         return None if text is None else (found[0].kind.lower(), text)

@@ -25,7 +25,7 @@ from nebula.records.recurrence_rules import RecurrenceRule
 from nebula.records.schedules import LEVEL_TOO_LOW, MAX_ID_BYTES, Schedule, reserved_header, schedule_topic
 
 PARAMETERS = {"GET": ("limit",), "POST": ("at", "id", "cron", "zone", "every", *PUBLISH_PARAMETERS), "DELETE": ("id",)}
-LISTED = 100
+DEFAULT_LIMIT = 100
 EPOCH = datetime.fromtimestamp(0, UTC)
 TIME_FORMS = (
     "a delay such as 10m (or ms, s, h, d, w), @SECONDS or @MILLISECONDS since 1970, or a date. In a URL, write + as %2B"
@@ -33,6 +33,8 @@ TIME_FORMS = (
 
 
 class HttpSchedules:
+    """Serves /topics/TOPIC/schedules."""
+
     def __init__(
         self, cluster: ClusterView, records: HttpRecords, schedules: Schedules, clock: DatedClock, in_thread: Aside
     ) -> None:
@@ -51,13 +53,13 @@ class HttpSchedules:
             raise RecordRequestRefused(501, f"Scheduled records need cluster level {SCHEDULES}. Run `nebula upgrade`.")
         try:
             validate_new(schedule_topic(target), SCHEDULES)
-        except BadTopicName as wrong:
-            raise RecordRequestRefused(400, str(wrong)) from None
+        except BadTopicName as error:
+            raise RecordRequestRefused(400, str(error)) from None
         handler = {"GET": self._list, "POST": self._schedule, "DELETE": self._cancel}[call.method]
         return await handler(call, target, caller)
 
     async def _list(self, call: HttpCall, target: str, caller: Caller) -> HttpReply:
-        limit = whole_number("limit", call.query["limit"][-1]) if "limit" in call.query else LISTED
+        limit = whole_number("limit", call.query["limit"][-1]) if "limit" in call.query else DEFAULT_LIMIT
         if limit > MAX_LISTED:
             raise RecordRequestRefused(400, f"limit may be at most {MAX_LISTED}.")
         try:

@@ -40,6 +40,8 @@ REGISTRY_JSON = "application/vnd.schemaregistry.v1+json"
 
 
 class RestService(NodeService):
+    """The entry point of the records API and the schema registry."""
+
     log = Logger()
 
     def __init__(
@@ -71,45 +73,47 @@ class RestService(NodeService):
         self._threads = jobs(), jobs()
         in_thread = partial(run_in_thread, self._threads[0], True)
         self._records = HttpRecords(
-            cluster,
-            authorizer,
-            calls.dispatch,
-            peer_calls,
-            clock,
-            caller,
-            in_thread,
-            partial(run_in_thread, self._threads[1], False),
-            self.registry,
-            topics,
-            budget,
+            cluster=cluster,
+            authorizer=authorizer,
+            dispatch=calls.dispatch,
+            calls=peer_calls,
+            clock=clock,
+            caller=caller,
+            in_thread=in_thread,
+            waiting=partial(run_in_thread, self._threads[1], False),
+            schemas=self.registry,
+            topics=topics,
+            budget=budget,
         )
         self._schedules = HttpSchedules(cluster, self._records, schedules, clock, in_thread)
 
     async def answer(self, call: HttpCall) -> HttpReply:
-        records = call.path[0] == "topics"
-        kind = _registry_media_type(call.headers.get("accept", ""))
+        is_for_records = call.path[0] == "topics"
+        content_type = _registry_media_type(call.headers.get("accept", ""))
         try:
             caller = self._admit(call)
-            if records and call.path[2:] == ["schedules"]:
+            if is_for_records and call.path[2:] == ["schedules"]:
                 return await self._schedules.answer(call, caller)
-            if records:
+            if is_for_records:
                 return await self._records.answer(call, caller, lambda: self._reader(*call.who))
             request = _registry_request(call)
-            found = self._about(request) or await self.registry.answer(request, caller)
+            result = self._metadata_response(request) or await self.registry.answer(request, caller)
         except NebulaError as error:
             status = getattr(error, "status", 503)
-            if records:
+            if is_for_records:
                 return RecordRequestRefused.reply(error)
             error_body = {"error_code": getattr(error, "number", status * 100 + 1), "message": str(error)}
             headers = {"allow": _allowed_methods(call)} if status == 405 else {}
-            return HttpReply(status, kind, json.dumps(error_body).encode(), headers)
-        if found is None:
-            return HttpReply(204, kind, b"")
+            return HttpReply(status, content_type, json.dumps(error_body).encode(), headers)
+        if result is None:
+            return HttpReply(204, content_type, b"")
         return HttpReply(
-            200, kind, (found if isinstance(found, str) else json.dumps(found, separators=(",", ":"))).encode()
+            200,
+            content_type,
+            (result if isinstance(result, str) else json.dumps(result, separators=(",", ":"))).encode(),
         )
 
-    def _about(self, request: RegistryRequest) -> Any:
+    def _metadata_response(self, request: RegistryRequest) -> Any:
         """The cluster's id or the server's version, with which tools for Confluent's registry test their
         connection; or None."""
         clusters = {"kafka-cluster": self._identity.cluster, "schema-registry-cluster": "schema-registry"}
@@ -126,9 +130,8 @@ class RestService(NodeService):
             raise RecordRequestRefused(
                 403, "This request comes from a page on another site. To allow it, add its origin to http_origins."
             )
-        if (
-            call.accepts_events and not cluster.caught_up
-        ):  # users may be unknown yet, and 401 would end an EventSource permanently
+        # Users may be unknown yet, and 401 would end an EventSource permanently.
+        if call.accepts_events and not cluster.caught_up:
             raise RecordRequestRefused(503, "This node has not caught up with its cluster yet.")
         caller = self._reader(*call.who)
         self._examine_insecure()
@@ -150,8 +153,10 @@ class RestService(NodeService):
     def _serves_like_client_port(self) -> bool:
         """An open node may expose its HTTP port more widely than its client port,
         for metrics or a read-only console."""
-        s = self._settings
-        return self._authorizer.enabled or (not s.listen_http and s.console != "off" and s.console_values)
+        settings = self._settings
+        return self._authorizer.enabled or (
+            not settings.listen_http and settings.console != "off" and settings.console_values
+        )
 
     def _depends_on_history(self) -> bool:
         """Whether the settings are those with which 0.2.0 served records and schemas, and later releases do not."""
@@ -233,10 +238,10 @@ def run_in_thread(jobs: JobRunner, rest: bool, function: Callable[[], Any]) -> D
     outcome: Deferred[Any] = Deferred()
 
     def job() -> Job[Any]:
-        found = function()
+        result = function()
         if rest:
             yield
-        return found
+        return result
 
     jobs.run(job(), lambda found, error: outcome.callback(found) if error is None else outcome.errback(error))
     return outcome

@@ -21,8 +21,10 @@ from nebula.schemas.__main__ import serve
 from nebula.tables import need
 from nebula.wire import bodies
 
-KEPT, SAMPLED = 16 << 20, 200
-"""Bytes of records that need not be read twice, and how many of each piece say what kind the values are."""
+MAX_KEPT_BYTES = 16 << 20
+"""The bytes of records that are kept in memory, so that they need not be read twice."""
+SAMPLED_RECORDS = 200
+"""The number of records of each piece from which the format of the values is detected."""
 ESCAPED = "text that a spreadsheet would run as a formula gets a leading '; escape_formulas=false keeps the text"
 STATUS: dict[type, int] = {InvalidArgument: 400, RecordSchemaMismatch: 422, TablesMissing: 501}
 
@@ -64,7 +66,7 @@ class TableResponse:
             self._parsed[key] = parsed(SchemaText(definition[0], definition[1], tuple(map(tuple, definition[2]))))
         return self._parsed.get(key)
 
-    def _raws(
+    def _raw_tables(
         self, index: int, first: int, end: int, aborted: list[bodies.FetchResponseAbortedTransactions], data: str
     ) -> Iterator[Any]:
         from nebula.tables.batches import raw_rows
@@ -77,14 +79,17 @@ class TableResponse:
                 yield raw
 
     def look(self, *piece: Any) -> tuple[str, float]:
-        """Let the types hold a piece. Returns no bytes, and how many records are still wanted."""
-        for raw in self._raws(*piece):
+        """Widen the inferred types to fit a piece.
+
+        Returns no bytes, and the number of records that are still wanted.
+        """
+        for raw in self._raw_tables(*piece):
             if self._kept is None:
                 self._widen(raw)
             else:
                 self._kept.append(raw)
-                if sum(each.nbytes for each in self._kept) > KEPT:
-                    self._find(self._kept)
+                if sum(each.nbytes for each in self._kept) > MAX_KEPT_BYTES:
+                    self._infer_types(self._kept)
                     self._kept = None
         return "", self._left
 
@@ -94,12 +99,12 @@ class TableResponse:
 
     def sample(self, *piece: Any) -> tuple[str, float]:
         """Like `look`, for records that only determine the columns."""
-        self._left = SAMPLED
-        self._samples += self._raws(*piece)
-        return "", math.inf if sum(each.nbytes for each in self._samples) < KEPT else 0
+        self._left = SAMPLED_RECORDS
+        self._samples += self._raw_tables(*piece)
+        return "", math.inf if sum(each.nbytes for each in self._samples) < MAX_KEPT_BYTES else 0
 
-    def _find(self, raws: list[Any]) -> None:
-        self._shape.find([raw.slice(0, SAMPLED) for raw in raws or self._samples])
+    def _infer_types(self, raws: list[Any]) -> None:
+        self._shape.find([raw.slice(0, SAMPLED_RECORDS) for raw in raws or self._samples])
         for raw in raws:
             self._widen(raw)
 
@@ -113,7 +118,7 @@ class TableResponse:
         from nebula.tables.writing import TableWriter
 
         if self._kept is not None:
-            self._find(self._kept)
+            self._infer_types(self._kept)
         self._writer = TableWriter(self._form, self._shape.schema, escape_formulas=self._escape_formulas is not False)
         self._left = self._limit
         first, again = self._encode_rows(self._kept or ()), self._kept is None
@@ -122,20 +127,18 @@ class TableResponse:
         return first, again, [*([ESCAPED] if may_escape else []), *self._shape.notices()]
 
     def write(self, *piece: Any) -> tuple[str, float]:
-        """Like `look`, with the next bytes."""
-        return self._encode_rows(self._raws(*piece)), self._left
+        """Encode a piece. Returns its bytes in base64, and the number of records that are still wanted."""
+        return self._encode_rows(self._raw_tables(*piece)), self._left
 
     def _encode_rows(self, raws: Any) -> str:
         return base64.b64encode(b"".join(self._writer.write(self._shape.rows(raw)) for raw in raws)).decode()
 
     def close(self) -> str:
-        """The last bytes."""
+        """Finish the table, and return its last bytes in base64."""
         return base64.b64encode(self._writer.close()).decode()
 
 
 if __name__ == "__main__":
-    os.environ |= {
-        "ARROW_DEFAULT_MEMORY_POOL": "system",
-        "OPENBLAS_NUM_THREADS": "1",
-    }  # others reserve more than the limit
+    # Other memory pools, and further threads, reserve more memory than the limit allows.
+    os.environ |= {"ARROW_DEFAULT_MEMORY_POOL": "system", "OPENBLAS_NUM_THREADS": "1"}
     serve(TableResponse().do, memory=2 << 30, task_s=60.0, idle_s=None)

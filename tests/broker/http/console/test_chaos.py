@@ -13,7 +13,13 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console.chaos import MAX_FAULT_S, Chaos
-from nebula.broker.http.console.injected_faults import SLOW_S, InjectedFault, InjectedFaults, current, note
+from nebula.broker.http.console.injected_faults import (
+    SLOW_S,
+    InjectedFault,
+    InjectedFaults,
+    active_faults,
+    write_faults,
+)
 from nebula.broker.http.console.tables import BadRequest
 from nebula.testing.breaking import Breaker
 from nebula.testing.processes import ProcessCluster
@@ -67,7 +73,7 @@ class ChaosTests(SynchronousTestCase):
         told = self.chaos.status()
         self.assertEqual([row["text"].partition(" ")[0] for row in told["mishaps"]], ["n1", "each"])
         self.assertLess(told["mishaps"][1]["until"], time.time() + 6)
-        note(self.path, [each._replace(until=time.time() - 1) for each in current(self.path)])
+        write_faults(self.path, [each._replace(until=time.time() - 1) for each in active_faults(self.path)])
         self.assertEqual(self.chaos.status()["mishaps"], [])
         self.successResultOf(self.act("cut"))
         self.code = -9
@@ -101,8 +107,8 @@ class ChaosTests(SynchronousTestCase):
     def test_who_is_apart(self) -> None:
         """Broken: only one end of a link is cut, so that a node hears others who do not hear it."""
         link, around = InjectedFault("cut", "n1", "n2", 0), InjectedFault("cut", "n1", "", 0)
-        self.assertEqual([link.parts(me, ["n1", "n2", "n3"]) for me in ("n2", "n3")], [{"n1"}, set()])
-        self.assertEqual([around.parts(me, ["n2", "n3"]) for me in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
+        self.assertEqual([link.unreachable_from(me, ["n1", "n2", "n3"]) for me in ("n2", "n3")], [{"n1"}, set()])
+        self.assertEqual([around.unreachable_from(me, ["n2", "n3"]) for me in ("n1", "n3")], [{"n2", "n3"}, {"n1"}])
 
     def test_refused(self) -> None:
         """Broken: a second click kills what is dead, or a node that is no demo's can be broken."""

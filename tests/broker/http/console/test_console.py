@@ -523,9 +523,9 @@ class SearchTests(ConsoleCase):
 
         following = Deferred.fromCoroutine(follow())
         for _ in range(3):
-            self.node.step_on(search.LIVE_S)
+            self.node.step_on(search.LIVE_POLL_S)
         self.end(1, True)
-        self.node.step_on(search.LIVE_S)
+        self.node.step_on(search.LIVE_POLL_S)
         self.assertEqual(self.wait(following), [101, 100, 102])
 
 

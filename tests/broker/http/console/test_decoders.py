@@ -42,13 +42,13 @@ class DecoderTests(SynchronousTestCase):
             self.assertEqual(self.kind(data), expected)
         long = describe_bytes(b"x" * 100_000)
         assert long is not None
-        self.assertEqual((len(long["text"]), long["bytes"], long["cut"]), (decoders.CUT, 100_000, True))
+        self.assertEqual((len(long["text"]), long["bytes"], long["cut"]), (decoders.MAX_TEXT_LENGTH, 100_000, True))
         self.assertEqual(describe_hidden_bytes(b"secret"), {"kind": "hidden", "text": "", "bytes": 6, "cut": False})
         self.assertIsNone(describe_hidden_bytes(None))
 
     def test_other_formats(self) -> None:
         """Broken: records of a company's own format stay hex, or one that its decoder cannot read ends the search."""
-        points = [EntryPoint("avro", f"{__name__}:avro", decoders.GROUP)]
+        points = [EntryPoint("avro", f"{__name__}:avro", decoders.ENTRY_POINT_GROUP)]
         self.patch(decoders, "entry_points", lambda group: points if group == "nebula.decoders" else [])
         found = installed_decoders()
         kind, text = self.kind(b"\0abc", topic="t", decoders=found) or ("", "")

@@ -73,7 +73,7 @@ class MemoryTests(SynchronousTestCase):
 
     def test_bounds_and_damage(self) -> None:
         """Broken: events fill the disk, or a torn line takes the whole memory."""
-        self.patch(event_archive, "HALF", 5000)
+        self.patch(event_archive, "MAX_FILE_BYTES", 5000)
         for number in range(200):
             self.events.emit("node", "x", cause=f"{number} \n")
             self.memory.flush()
@@ -122,7 +122,7 @@ class MemoryTests(SynchronousTestCase):
 
     def test_the_bounds_of_a_period(self) -> None:
         """If this failed, adjacent periods would repeat or miss an event, or a rotation would lose the newest ones."""
-        self.patch(event_archive, "HALF", 1)
+        self.patch(event_archive, "MAX_FILE_BYTES", 1)
         for _ in range(3):
             self.now += 1
             self.events.emit("node", "x")

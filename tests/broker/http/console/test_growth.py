@@ -14,7 +14,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.broker.coordinators import lag
 from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.http.console.merged_events import SETTLED_PER_TURN, MergedEvents
-from nebula.broker.http.console.search import Search, asked
+from nebula.broker.http.console.search import Search, parse_search
 from nebula.broker.http.console.tables import suggest_name
 from nebula.broker.monitoring.group_reports import GroupReports
 from nebula.broker.monitoring.metrics import SAMPLE_COST_US, MetricsSnapshot
@@ -95,7 +95,7 @@ class GrowthTests(SynchronousTestCase):
 
             async def found() -> list[int]:
                 lines = Search(
-                    "t", calls_through(ask), lambda _index: "n2", Turns(clock), asked({"limit": ["3"]}, size, 0)
+                    "t", calls_through(ask), lambda _index: "n2", Turns(clock), parse_search({"limit": ["3"]}, size, 0)
                 ).lines()
                 return [line["record"]["partition"] async for line in lines if "record" in line]
 

@@ -12,7 +12,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import TestCase
 
-from nebula.broker.http.console.injected_faults import InjectedFault, InjectedFaults, note
+from nebula.broker.http.console.injected_faults import InjectedFault, InjectedFaults, write_faults
 from nebula.broker.process.clock import pause
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.model import TopicPartition
@@ -29,7 +29,7 @@ class InjectedFaultTests(TestCase):
     timeout = 240
 
     def wrong(self, *mishaps: tuple[str, str, str]) -> None:
-        note(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
+        write_faults(self.path, [InjectedFault(*each, time.time() + 60) for each in mishaps])
         for each in self.attached:
             each.apply_faults()
 

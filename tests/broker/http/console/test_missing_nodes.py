@@ -216,4 +216,4 @@ class ListTests(ReportedCase):
                 [row["used"] for row in self.successResultOf(handlers.list_acls({}, pace()))["rows"]], wanted
             )
             self.stop("n3")
-            clock.advance(permissions.FRESH_S)
+            clock.advance(permissions.USAGE_CACHE_S)

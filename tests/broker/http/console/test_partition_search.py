@@ -9,8 +9,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.http.console import partition_search
 from nebula.broker.http.console.partition_search import NotHere, PartitionSearcher, RecordFilter
-from nebula.broker.http.console.search import MAX_DOWNLOAD_RECORDS, asked
-from nebula.broker.http.decoders import CUT
+from nebula.broker.http.console.search import MAX_DOWNLOAD_RECORDS, parse_search
+from nebula.broker.http.decoders import MAX_TEXT_LENGTH
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header
 from nebula.records.record import build_batch, read_records
@@ -45,7 +45,7 @@ class FilterTests(SynchronousTestCase):
 
     def test_a_download_is_complete_and_ends(self):
         """If this failed, a download would have shortened values or only one page, or would never end."""
-        request = asked({"download": ["csv"], "live": ["1"]}, 1, 0)
+        request = parse_search({"download": ["csv"], "live": ["1"]}, 1, 0)
         self.assertEqual((request.whole, request.limit, request.live), (True, MAX_DOWNLOAD_RECORDS, False))
 
     def test_which_replica_is_searched(self):
@@ -73,7 +73,7 @@ class PieceTests(SynchronousTestCase):
         self.patch(partition_search, "installed_decoders", dict)
         self.node = ManualBroker()
         self.node.create("a")
-        append(self.node, "a", b"0", b"1", b"2", b"3" * (CUT + 1))
+        append(self.node, "a", b"0", b"1", b"2", b"3" * (MAX_TEXT_LENGTH + 1))
 
     def scan(self, low, high, whole=False, schemas=None, **conditions):
         searcher = PartitionSearcher(self.node.replicas, JobsAtOnce(), False, schemas)

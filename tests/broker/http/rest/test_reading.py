@@ -60,7 +60,7 @@ class RangeTests(ReadingCase):
 
     def test_a_range_ends_where_the_topic_ended(self):
         """If this failed, a download of a busy topic would never end, or lose records between two pieces."""
-        self.patch(records, "PIECE", 1)
+        self.patch(records, "CHUNK_BYTES", 1)
         append(self.node, "orders", b"d")
         reply = self.reply(GET)
         append(self.node, "orders", b"e")
@@ -101,7 +101,7 @@ class RangeTests(ReadingCase):
     def test_an_interrupted_response_fails(self):
         """If this failed, a removed user would keep reading, or an incomplete response would look complete."""
         self.patch(records, "RETRY_TIMEOUT_S", 0.1)
-        self.patch(table_process, "KEPT", 0)
+        self.patch(table_process, "MAX_KEPT_BYTES", 0)
         self.user = "alice"
         allow_only(self.node, "read topic orders")
         table, *replies = self.reply(f"{GET}?format=csv"), *(self.reply(GET) for _ in range(4))
@@ -179,7 +179,7 @@ class StreamTests(ReadingCase):
             self.values(self.reply(f"{GET}?from=earliest&limit=2", accept=EVENTS, last_event_id=ids[-1])), "cx"
         )
         self.assertEqual(self.values(self.reply(GET, last_event_id=ids[-1])), "abcx")
-        self.patch(records, "EXACT", 1)
+        self.patch(records, "MAX_PARTITIONS_WITH_EVENT_IDS", 1)
         wide = self.body_of(self.reply(f"{GET}?from=earliest&limit=2&topic_tag=false", accept=EVENTS))
         self.assertEqual(re.findall(b"^id: (.*)", wide, re.M)[:2], [b"0:0,1:0", b"0:2,1:0"])
         self.node.cluster.state.level = TAGGED_EVENT_IDS - 1
@@ -236,7 +236,7 @@ class TableTests(ReadingCase):
     def test_types_hold_all_records(self):
         """If this failed, a late record would be truncated, or a table would fail after its status was sent."""
         self.node.create("t")
-        self.patch(records, "PIECE", 1)
+        self.patch(records, "CHUNK_BYTES", 1)
         for value in b'{"n": 1}', b'{"n": 1.5}', b"=text":
             append(self.node, "t", value)
         self.assertIn(b'"n"', self.body_of(self.reply("GET /topics/t/records?format=csv&from=latest")))
@@ -247,8 +247,8 @@ class TableTests(ReadingCase):
             [(b"'=text" in self.body_of(each), bool(each.headers)) for each in (escaped, plain)],
             [(True, True), (False, False)],
         )
-        for kept in table_process.KEPT, 0:
-            self.patch(table_process, "KEPT", kept)
+        for kept in table_process.MAX_KEPT_BYTES, 0:
+            self.patch(table_process, "MAX_KEPT_BYTES", kept)
             self.assertEqual(self.status("GET /topics/t/records?format=ndjson"), 422)
             for query, wanted in ("on_invalid=skip", [1, 1.5]), ("limit=2&type=n=text", ["1", "1.5"]):
                 self.assertEqual([row["n"] for row in self.rows(f"format=ndjson&{query}", "t")], wanted)
@@ -263,11 +263,11 @@ class TableTests(ReadingCase):
 
     def test_records_beyond_the_sample(self):
         """If this failed, only the first records would determine the types, or a large file be escaped silently."""
-        self.patch(table_process, "SAMPLED", 1)
+        self.patch(table_process, "SAMPLED_RECORDS", 1)
         self.node.create("t")
         append(self.node, "t", framed(self.register("orders-value", record(ID)), b"\x0e"), b'{"id": 1.5}')
         self.assertEqual([row["id"] for row in self.rows("format=ndjson", "t")], [7, 1.5])
-        self.patch(table_process, "KEPT", 0)
+        self.patch(table_process, "MAX_KEPT_BYTES", 0)
         self.assertEqual(
             [bool(self.reply(f"{GET}?format={form}").headers) for form in ("csv", "ndjson")], [True, False]
         )

@@ -197,7 +197,7 @@ class DecodingTests(RestCase):
         with mock.patch.object(self.processes[1], "run", side_effect=RegistryRefusal(TOO_LARGE, "out of memory")):
             self.assertIsNone(self.registry.decoded("orders", *value))
         self.assertEqual([self.registry.decoded(topic, *value) for topic in ("orders", "copy")], [None, ("avro", "1")])
-        self.node.step_on(registry.AVOID_LEADER_S)
+        self.node.step_on(registry.DECODER_BACKOFF_S)
         self.assertEqual(self.registry.decoded("orders", *value), ("avro", "1"))
 
 

@@ -59,13 +59,15 @@ class JobRequest(NamedTuple):
         return [self.group, *(self._ids() or ["all" if self.jobs.error is None else "by error"])]
 
     def command(self) -> str:
-        which = self._ids() or (["--all"] if self.jobs.error is None else ["--error", self.jobs.error])
+        selection = self._ids() or (["--all"] if self.jobs.error is None else ["--error", self.jobs.error])
         confirmation = [] if self.verb == "discard" else ["--yes"]
-        return shlex.join(["nebula", "job", self.verb, self.group, *which, *confirmation])
+        return shlex.join(["nebula", "job", self.verb, self.group, *selection, *confirmation])
 
 
 @define(eq=False, repr=False, kw_only=True)
 class JobActions:
+    """Executes and previews the actions on jobs, for the console and for clients."""
+
     _cluster: ClusterView
     _calls: InternalCalls
     _records: RecordActions
@@ -74,7 +76,7 @@ class JobActions:
     _audit: Audit
     _clock: Clock
 
-    async def step(self, request: JobRequest, last: SteeringStep | None, doing: bool) -> SteeringStep:
+    async def step(self, request: JobRequest, last: SteeringStep | None, execute: bool) -> SteeringStep:
         """Run or preview the step of a retry or a discard that follows `last`. The first step changes nothing.
 
         :raises BadRequest: the action is refused.
@@ -86,7 +88,8 @@ class JobActions:
         require_level(self._cluster)
         if self._cluster.state.topics.retries_of(name) is not None:
             self._check(caller, Operation.READ, Resource.TOPIC, retry_topic(name))
-            action: RetryAction = "count" if not doing else "run" if verb == "retry" else "discard"
+            change: RetryAction = "run" if verb == "retry" else "discard"
+            action: RetryAction = change if execute else "count"
             try:
                 return await ask_for_step(self._cluster, name, action, jobs, last)
             except TopicNotWritable as refused:
@@ -96,11 +99,11 @@ class JobActions:
             raise BadRequest(f"There is no group {name!r}.", "", 404)
         if group.get("protocol") == "share":
             return SteeringStep(0, 0, 0)
-        if doing and last is None:
+        if execute and last is None:
             return SteeringStep(0, 0, 1)
-        return SteeringStep(await self._skip(request, group, doing), 1, 1)
+        return SteeringStep(await self._skip(request, group, execute), 1, 1)
 
-    async def _skip(self, request: JobRequest, group: DetailedGroupReport, doing: bool) -> int:
+    async def _skip(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:
         """Commit some records of a consumer group as finished, and return the number of those that were not."""
         verb, name, jobs, caller = request
         if verb != "discard" or jobs.ids is None:
@@ -123,7 +126,7 @@ class JobActions:
                     raise BadRequest(f"A job is too far beyond the offset in {topic}-{partition}.", remedy, 409)
                 commits += [(topic, {partition: (plan.offset, plan.metadata)})] if plan.skipped else []
                 skipped += plan.skipped
-        for topic, commit in commits if doing else ():
+        for topic, commit in commits if execute else ():
             await self._calls.commit(name, topic, commit, caller)
         return skipped
 
@@ -132,25 +135,26 @@ class JobActions:
     def by_name(self) -> dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]]:
         return {f"job-{verb}": partial(self._act, verb) for verb in AUDIT_NAMES}
 
-    async def _act(self, verb: JobVerb, body: ActionBody, caller: Caller, doing: bool) -> ActionOutcome:
+    async def _act(self, verb: JobVerb, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
         request = JobRequest.parse(verb, body, caller)
         audit = partial(self._audit.changed, caller, AUDIT_NAMES[verb], request.subjects())
         try:
-            outcome = await (self._resend if verb == "resend" else self._steer)(request, doing)
+            outcome = await (self._resend if verb == "resend" else self._steer)(request, execute)
         except NebulaError as error:
-            if doing:
+            if execute:
                 audit(str(error) or error.code)
             raise
-        if doing:
+        if execute:
             audit()
         return outcome._replace(command=request.command())
 
-    async def _steer(self, request: JobRequest, doing: bool) -> ActionOutcome:
+    async def _steer(self, request: JobRequest, execute: bool) -> ActionOutcome:
         count, step, until = 0, None, self._clock.seconds() + ACTION_S
         while step is None or (step.start < step.end and self._clock.seconds() < until):
-            step = await with_retries(self._clock, partial(self.step, request, step, doing))
+            step = await with_retries(self._clock, partial(self.step, request, step, execute))
             count += step.retries
-        verb = "would be" if not doing else "was" if count == 1 else "were"
+        past = "was" if count == 1 else "were"
+        verb = past if execute else "would be"
         effect = "discarded" if request.verb == "discard" else "made due now"
         sentence = f"{format_count(count, 'job')} of {request.group} {verb} {effect}."
         if step.start < step.end:
@@ -160,17 +164,17 @@ class JobActions:
         warning = "A discarded job never runs again, and leaves no dead letter."
         return ActionOutcome(sentence, warning=warning if count and request.verb == "discard" else None)
 
-    async def _resend(self, request: JobRequest, doing: bool) -> ActionOutcome:
+    async def _resend(self, request: JobRequest, execute: bool) -> ActionOutcome:
         _verb, group, jobs, caller = request
         self._check(caller, Operation.DESCRIBE, Resource.GROUP, group)
         require_level(self._cluster)
-        found = await self._failures.dead_letters(group, 0.0)
-        topics = sorted({each.topic for each in found.counts})
+        letters = await self._failures.dead_letters(group, 0.0)
+        topics = sorted({each.topic for each in letters.counts})
         for topic in topics:
             self._check(caller, Operation.READ, Resource.TOPIC, topic)
-        outcomes = [await self._records.resend_letters(topic, group, jobs, caller, doing) for topic in topics]
+        outcomes = [await self._records.resend_letters(topic, group, jobs, caller, execute) for topic in topics]
         sentences = [each.text for each in outcomes] or [f"No dead letter of {group} was found."]
-        if found.uncounted:
-            sentences.append(f"The letters in {format_count(found.uncounted, 'partition')} are not counted yet.")
+        if letters.uncounted:
+            sentences.append(f"The letters in {format_count(letters.uncounted, 'partition')} are not counted yet.")
         warning = next((each.warning for each in outcomes if each.warning), None)
         return ActionOutcome(" ".join(sentences), warning=warning)

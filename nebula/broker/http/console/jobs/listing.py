@@ -60,7 +60,7 @@ def require_level(cluster: ClusterView) -> None:
 
 
 def parse_selection(jobs: object, error: object) -> JobSelection:
-    """:raises BadRequest: the parameters are no selection."""
+    """:raises BadRequest: the parameters are not a valid selection."""
     if jobs is not None and not isinstance(jobs, list):
         raise BadRequest(f"jobs is {jobs!r:.100}.", 'It must be a list, such as ["mails-0@17"].')
     try:
@@ -71,7 +71,10 @@ def parse_selection(jobs: object, error: object) -> JobSelection:
 
 @define(eq=False, repr=False)
 class JobLister:
-    """A user who may describe a group and a topic sees its jobs. Errors and records need `read` on the topic."""
+    """Lists a group's jobs.
+
+    A user who may describe the group and a topic sees its jobs. Errors and records need `read` on the topic.
+    """
 
     _cluster: ClusterView
     _calls: InternalCalls
@@ -93,11 +96,11 @@ class JobLister:
         has_schedules = group["queue"] is not None and (failures["waiting_retries"] or 0) > group["queue"]["delayed"]
         if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
             problems.append(f"The topic {retry_topic(query.group)} is not marked as this group's, so it is not listed.")
-        until = self._clock.seconds() + PAGE_S
+        deadline = self._clock.seconds() + PAGE_S
         visible, ready = [each for each in parts if self._may(reader, Operation.DESCRIBE, each.topic)], 0
         for key in visible:
             position: int | None = start if key == first else 0
-            while position is not None and len(rows) < count and self._clock.seconds() < until:
+            while position is not None and len(rows) < count and self._clock.seconds() < deadline:
                 reading = self._read(query, key, group["protocol"] == "share", position, count - len(rows), reader)
                 try:
                     found, position = await with_timeout(self._clock, PART_S, Deferred.fromCoroutine(reading))
@@ -110,8 +113,8 @@ class JobLister:
                 cursor = f"{key.rank}~{key.topic}~{key.partition}~{position:x}"
                 break
         totals = _totals(group, failures)
-        is_whole = query.jobs == ALL_JOBS and not (first.topic or cursor or problems) and visible == parts
-        if is_whole and "ready" in states:  # a difference of offsets includes transaction markers
+        is_complete = query.jobs == ALL_JOBS and not (first.topic or cursor or problems) and visible == parts
+        if is_complete and "ready" in states:  # a difference of offsets includes transaction markers
             totals["ready"] = ready
         return {
             "counts": totals,
@@ -185,9 +188,9 @@ def _states(parameters: Query) -> tuple[str, ...]:
 def _parse_cursor(parameters: Query) -> tuple[PartKey, int]:
     if not (cursor := query_text(parameters, "cursor")):
         return PartKey(0, "", 0), 0
-    if (found := _CURSOR.fullmatch(cursor)) is None:
+    if (match := _CURSOR.fullmatch(cursor)) is None:
         raise BadRequest(f"cursor is {cursor!r:.100}.", "It must be the cursor that the previous page has named.")
-    return PartKey(int(found[1]), found[2], int(found[3])), int(found[4], 16)
+    return PartKey(int(match[1]), match[2], int(match[3])), int(match[4], 16)
 
 
 def _unfinished_parts(group: GroupResponse) -> Iterator[PartKey]:

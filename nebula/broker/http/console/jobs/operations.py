@@ -44,16 +44,16 @@ def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: 
     def page(request: ReportRequest) -> Awaitable[object]:
         return _with_error_codes(report(f"jobs/{request.argument}", request.reader))
 
-    def read_step(verb: JobVerb, is_start: bool, asked: ReportRequest) -> Awaitable[SteeringStep]:
-        request, last = _parse(verb, *asked)
-        return _with_error_codes(actions.step(request, None if is_start else last, doing=is_start))
+    def read_step(verb: JobVerb, is_start: bool, report_request: ReportRequest) -> Awaitable[SteeringStep]:
+        request, last = _parse(verb, *report_request)
+        return _with_error_codes(actions.step(request, None if is_start else last, execute=is_start))
 
     def parse(verb: JobVerb, order: OrderRequest) -> ParsedStep:
         request, last = _parse(verb, order.value, order.caller)
         return request._replace(group=order.argument), last
 
     async def run(parsed: ParsedStep) -> OrderResult:
-        return OrderResult(await _with_error_codes(actions.step(*parsed, doing=True)))
+        return OrderResult(await _with_error_codes(actions.step(*parsed, execute=True)))
 
     yield AdminReport("jobs/list/", ReportAcl.BY_CONTENT, page)
     for verb in VERBS:

@@ -79,7 +79,9 @@ class JobReader:
     async def read(self, query: JobQuery, part: JobPart, start: int, count: int) -> tuple[list[JobRow], int | None]:
         if part.topic == schedule_topic(retry_topic(query.group)):
             steering = self._schedules.steering(part.topic)
-            jobs, after = await steering.page(query.jobs, start, count, lambda each: _kept(_stored_retry(each), query))
+            jobs, after = await steering.page(
+                query.jobs, start, count, lambda each: _in_requested_form(_stored_retry(each), query)
+            )
         else:
             replica = self._replicas.by_name.get(TopicPartition(part.topic, part.partition))
             if replica is None or not replica.serving:
@@ -111,20 +113,20 @@ class JobReader:
     async def _search(
         self, query: JobQuery, part: JobPart, replica: Replica, start: Offset, count: int
     ) -> tuple[list[FoundJob], Offset | None]:
-        jobs, until, pace = list[FoundJob](), self._clock.seconds() + SEARCH_S, Pace(self._turns)
+        jobs, deadline, pace = list[FoundJob](), self._clock.seconds() + SEARCH_S, Pace(self._turns)
         resent = ResendProgress(*part.commit, query.group) if part.commit and part.state == "dead" else None
         is_retry, end = part.topic == retry_topic(query.group), UNBOUNDED
         if resent is None and not is_retry and query.jobs.ranges:
             start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
         for span in [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica):
-            async for offset, record in _committed(replica, max(start, span.first), min(end, span.end), pace):
-                if offset > start and self._clock.seconds() >= until:
+            async for offset, record in _committed_records(replica, max(start, span.first), min(end, span.end), pace):
+                if offset > start and self._clock.seconds() >= deadline:
                     return jobs, offset
                 job = record and (_dead_job(record, resent) if resent else _job(record, part, span, is_retry))
                 if job and query.jobs.has(job.id, job.error):
                     if len(jobs) == count:
                         return jobs, offset
-                    jobs.append(_kept(job, query))
+                    jobs.append(_in_requested_form(job, query))
         return jobs, None
 
     async def _spans(self, group: str, part: JobPart, replica: Replica) -> list[JobSpan]:
@@ -158,7 +160,7 @@ def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[
         first = offset + 1
 
 
-async def _committed(
+async def _committed_records(
     replica: Replica, first: Offset, end: Offset, pace: Pace
 ) -> AsyncIterator[tuple[Offset, Record | None]]:
     """The committed records between two offsets. Before each read, there is an item without a record."""
@@ -181,7 +183,7 @@ async def _committed(
         first = read_to if chunks else end
 
 
-def _kept(job: FoundJob, query: JobQuery) -> FoundJob:
+def _in_requested_form(job: FoundJob, query: JobQuery) -> FoundJob:
     return job.shortened() if query.form == "short" else job
 
 

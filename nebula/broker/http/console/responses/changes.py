@@ -78,4 +78,4 @@ ACTIONS = {
         "`do` (one of the `deeds` of `/api/chaos`), `node`, `other` (the other end of a `cut`), `seconds` (default 60)"
     ),
 }
-"""Each action, and what it takes."""
+"""The parameters of each action, for the manual."""

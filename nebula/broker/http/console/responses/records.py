@@ -1,4 +1,4 @@
-"""The lines that /api/records answers with."""
+"""The response types of /api/records."""
 
 from __future__ import annotations
 
