@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.kafka.auth.authentication import MAX_USER_FAILURES
+from nebula.broker.kafka.auth.authentication import EACH
 from nebula.client import Acl, NebulaClient, Retry
 from nebula.client.core.jobs.queue import retry_topic
 from nebula.client.workers import pool
@@ -211,7 +211,7 @@ class PermissionTests(WorkerCase):
     def test_a_password_change(self):
         """If this failed, clients that retry the old password would lock out those that have the new one."""
         self.admin.set_password("bob", "new password")
-        for _ in range(MAX_USER_FAILURES + 1):
+        for _ in range(EACH + 1):
             with self.broker.client(user="bob", password="password of bob") as old:
                 self.assertRaises(AuthenticationFailed, old.topics)
         self.assertIn("in", self.broker.client(user="bob", password="new password").topics())

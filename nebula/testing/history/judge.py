@@ -13,22 +13,22 @@ from nebula.testing.history.evidence import KnownRecord, Name, PartitionHistory,
 # The rules for logs: what was acknowledged is there once, in order, and nothing else is.
 
 
-def lost(case: Case) -> Iterator[Finding]:
+def lost(case: Case) -> Iterator[Breach]:
     """An acknowledged record is still there, unless its deletion was asked for or a newer one has its key."""
     for record in case.acknowledged():
         if record.name not in case.offsets and not case.replaceable(record):
-            yield Finding(record.offset, f"{_acknowledged_text(record)} and is not there")
+            yield Breach(record.offset, f"{_acknowledged_text(record)} and is not there")
 
 
-def renumbered(case: Case) -> Iterator[Finding]:
+def renumbered(case: Case) -> Iterator[Breach]:
     """A record has the offset that was acknowledged."""
     for record in case.history.acknowledged:
         offsets = case.offsets.get(record.name)
         if offsets and record.offset not in offsets and not case.replaceable(record):
-            yield Finding(record.offset, f"{_acknowledged_text(record)} and lies at {offsets}")
+            yield Breach(record.offset, f"{_acknowledged_text(record)} and lies at {offsets}")
 
 
-def doubled(case: Case) -> Iterator[Finding]:
+def doubled(case: Case) -> Iterator[Breach]:
     """A record of an idempotent producer is stored only once in each epoch of it."""
     twice = {name for name, offsets in case.offsets.items() if len(offsets) > 1}
     first: dict[tuple[Name, int], int] = {}
@@ -36,12 +36,10 @@ def doubled(case: Case) -> Iterator[Finding]:
         if record.name in twice and record.writer in case.writers and case.writers[record.writer].once:
             first_offset = first.setdefault((record.name, record.epoch), record.offset)
             if first_offset != record.offset:
-                yield Finding(
-                    record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}"
-                )
+                yield Breach(record.offset, f"{record} is stored at offset {first_offset} and again at {record.offset}")
 
 
-def reordered(case: Case) -> Iterator[Finding]:
+def reordered(case: Case) -> Iterator[Breach]:
     """A producer's records are stored in the order in which it sent them. A second copy of one does not count.
 
     Compaction may have removed the first copy. So there the rule is for producers that store a record once.
@@ -56,34 +54,34 @@ def reordered(case: Case) -> Iterator[Finding]:
         seen.add(record.name)
         before = newest.get(record.writer)
         if before is not None and before.number > record.number:
-            yield Finding(record.offset, f"{record} lies at offset {record.offset}, behind {before} at {before.offset}")
+            yield Breach(record.offset, f"{record} lies at offset {record.offset}, behind {before} at {before.offset}")
         else:
             newest[record.writer] = record
 
 
-def never_sent(case: Case) -> Iterator[Finding]:
+def never_sent(case: Case) -> Iterator[Breach]:
     """Each record was sent, and to this topic."""
     for record in case.log:
         writer = case.writers.get(record.writer)
         if writer is None or not 0 <= record.number < len(writer.sent):
-            yield Finding(record.offset, f"{record} at offset {record.offset} was never sent")
+            yield Breach(record.offset, f"{record} at offset {record.offset} was never sent")
         elif writer.sent[record.number] != case.history.topic:
-            yield Finding(record.offset, f"{record} at offset {record.offset} was sent to {writer.sent[record.number]}")
+            yield Breach(record.offset, f"{record} at offset {record.offset} was sent to {writer.sent[record.number]}")
 
 
-def refused(case: Case) -> Iterator[Finding]:
+def refused(case: Case) -> Iterator[Breach]:
     """A record whose producer was told that it is not stored is not stored."""
     for record in case.log:
         writer = case.writers.get(record.writer)
         if writer is not None and record.number in writer.refused:
-            yield Finding(record.offset, f"{record} was refused, and lies at offset {record.offset}")
+            yield Breach(record.offset, f"{record} was refused, and lies at offset {record.offset}")
 
 
-def deleted_unasked(case: Case) -> Iterator[Finding]:
+def deleted_unasked(case: Case) -> Iterator[Breach]:
     """No record is deleted without a request or a policy that deletes it."""
     start, trimmed = case.history.start, case.history.trimmed
     if start > trimmed and not case.history.retained:
-        yield Finding(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
+        yield Breach(trimmed, f"the log begins at offset {start}, and deletion was asked for up to {trimmed}")
 
 
 def _acknowledged_text(record: KnownRecord) -> str:
@@ -93,7 +91,7 @@ def _acknowledged_text(record: KnownRecord) -> str:
 # The rules for what readers, groups and observers saw: everything, once, in order, and never less than before.
 
 
-def skipped(case: Case) -> Iterator[Finding]:
+def skipped(case: Case) -> Iterator[Breach]:
     """A reader gets every record between the first and the last that it got, in order."""
     offsets = case.lasting() if case.history.reads else []
     for run in case.history.reads:
@@ -101,7 +99,7 @@ def skipped(case: Case) -> Iterator[Finding]:
             yield from _between(offsets, run, run.first - 1, run.records[0])
         for before, record in pairwise(run.records):
             if record.offset <= before.offset:
-                yield Finding(
+                yield Breach(
                     record.offset,
                     f"{run.reader} got offset {record.offset}{describe_time(record)} after {before.offset}",
                 )
@@ -109,15 +107,15 @@ def skipped(case: Case) -> Iterator[Finding]:
                 yield from _between(offsets, run, before.offset, record)
 
 
-def _between(offsets: list[int], run: ReaderRun, before: int, record: KnownRecord) -> Iterator[Finding]:
+def _between(offsets: list[int], run: ReaderRun, before: int, record: KnownRecord) -> Iterator[Breach]:
     missing = offsets[bisect_right(offsets, before) : bisect_left(offsets, record.offset)]
     if missing:
         received = f"{run.reader} got offset {record.offset}{describe_time(record)} after {before}"
         text = f"{received}; {describe_offsets(missing)} between them"
-        yield Finding(missing[0], text)
+        yield Breach(missing[0], text)
 
 
-def again(case: Case) -> Iterator[Finding]:
+def again(case: Case) -> Iterator[Breach]:
     """A reader does not get what was deleted, or committed by its group, before it began."""
     for run in case.history.reads:
         if run.records and run.records[0].offset < run.after:
@@ -126,22 +124,22 @@ def again(case: Case) -> Iterator[Finding]:
                 f"{run.reader} began with offset {first.offset}{describe_time(first)}; "
                 f"what lies before {run.after} was done with"
             )
-            yield Finding(first.offset, text)
+            yield Breach(first.offset, text)
 
 
-def unseen(case: Case) -> Iterator[Finding]:
+def unseen(case: Case) -> Iterator[Breach]:
     """A reader that had the time to read everything has got the last record."""
     offsets = case.lasting() if any(run.finished for run in case.history.reads) else []
     for run in case.history.reads:
         last = run.records[-1].offset if run.records else (run.first or 0) - 1
         missing = offsets[bisect_right(offsets, last) :] if run.finished else []
         if missing:
-            yield Finding(
+            yield Breach(
                 missing[0], f"{run.reader} got nothing after offset {last}; {describe_offsets(missing)} are there"
             )
 
 
-def changed(case: Case) -> Iterator[Finding]:
+def changed(case: Case) -> Iterator[Breach]:
     """An offset always has the same record, for every reader."""
     known = {record.offset: record for record in case.log}
     acknowledged = (record for record in case.history.acknowledged if case.deleted(record.offset))
@@ -150,20 +148,20 @@ def changed(case: Case) -> Iterator[Finding]:
             found = known.get(record.offset)
             if found is not None and found.name != record.name:
                 text = f"{record} was {verb} at offset {record.offset}{describe_time(record)}, where {found} lies"
-                yield Finding(record.offset, text)
+                yield Breach(record.offset, text)
 
 
-def gone(case: Case) -> Iterator[Finding]:
+def gone(case: Case) -> Iterator[Breach]:
     """A record that a reader got is still there, unless its deletion was asked for or a newer one has its key."""
     kept = {record.offset for record in case.log}
     for record in {record.offset: record for record in case.history.seen()}.values():
         if record.offset not in kept and not case.replaceable(record):
-            yield Finding(
+            yield Breach(
                 record.offset, f"{record} was read at offset {record.offset}{describe_time(record)} and is gone"
             )
 
 
-def missed(case: Case) -> Iterator[Finding]:
+def missed(case: Case) -> Iterator[Breach]:
     """A group has got every record before the offset that it committed,
     and retention deletes nothing that it still needs."""
     history = case.history
@@ -172,18 +170,18 @@ def missed(case: Case) -> Iterator[Finding]:
         needs = group.committed >= 0 and not group.over and not group.late
         if needs and history.start > max(group.committed, group.asked, history.trimmed):
             text = f"group {group.name} has committed {group.committed}, and the log begins at offset {history.start}"
-            yield Finding(group.committed, text)
+            yield Breach(group.committed, text)
         missing = [
             offset for offset in offsets if group.since <= offset < group.committed and offset not in group.offsets
         ]
         if missing:
-            yield Finding(
+            yield Breach(
                 missing[0],
                 f"group {group.name} has committed {group.committed} and never got {describe_offsets(missing)}",
             )
 
 
-def went_back(case: Case) -> Iterator[Finding]:
+def went_back(case: Case) -> Iterator[Breach]:
     """End offsets, high watermarks, log starts and committed offsets never go back."""
     for view in case.history.views:
         for before, observation in pairwise(view.observations):
@@ -193,7 +191,7 @@ def went_back(case: Case) -> Iterator[Finding]:
                     if observation.at is None or before.at is None
                     else f" ({before.at:.3f} s, {observation.at:.3f} s)"
                 )
-                yield Finding(
+                yield Breach(
                     observation.value,
                     f"{view.observer} saw the {view.what} {before.value}, then {observation.value}{times}",
                 )
@@ -210,7 +208,7 @@ class Violation(NamedTuple):
     """The first offset that it is about, if it is about one."""
 
 
-RULES: dict[str, Callable[[Case], Iterator[Finding]]] = {
+RULES: dict[str, Callable[[Case], Iterator[Breach]]] = {
     "lost": lost,
     "renumbered": renumbered,
     "doubled": doubled,
@@ -243,7 +241,7 @@ def judge(histories: Iterable[PartitionHistory], writers: Mapping[str, Writer]) 
 # records.
 
 
-class Finding(NamedTuple):
+class Breach(NamedTuple):
     """A violation that a rule has found."""
 
     offset: int

@@ -207,7 +207,7 @@ class DeadLetterTests(FailureCase):
             allow_only(self.node, "describe group billing", *more)
             found = self.failures_of()
             self.assertEqual((found["dead_letters"], len(found["topics"]), len(found["errors"])), (1, topics, errors))
-        self.console._answers._failures._shows_values = False
+        self.console._path_handlers._failures._shows_values = False
         self.assertEqual(self.errors(), [])
         allow_only(self.node, "describe cluster")
         self.assertEqual([self.get("failures")[name] for name in ("rows", "expiring")], [[], []])

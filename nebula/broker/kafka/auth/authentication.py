@@ -364,7 +364,7 @@ def _match_one(pattern: re.Pattern[str], names: list[str]) -> tuple[str, ...] | 
     return matches[0] if len(matches) == 1 else None
 
 
-MAX_USER_FAILURES, MAX_ADDRESS_FAILURES = 10, 100
+EACH, ALL = 10, 100
 """The limits per minute and address: failures of one user, and failures or failing users in total."""
 PERIOD_S = 60.0
 MAX_COUNTED_NAMES = 50_000
@@ -375,7 +375,7 @@ Beyond it, only existing counters are updated."""
 class Failures:
     """Locks out a user at an address after repeated authentication failures, even with the correct password.
 
-    A user has `MAX_USER_FAILURES` attempts. Once the address has `MAX_ADDRESS_FAILURES` failures, each user has one, so
+    A user has `EACH` attempts. Once the address has `ALL` failures, each user has one, so
     that programs with old passwords lock out no other on their machine. Once that many users have failed, which is
     password spraying, nobody has any. The retries of a user who is locked out test no password, so they do not count.
 
@@ -403,8 +403,8 @@ class Failures:
     def too_many(self, address: str, attempt: Hashable) -> bool:
         """Whether this user is locked out at this address after too many failures."""
         self._start_period_if_due()
-        allowed = MAX_USER_FAILURES if self._counts[address, "failures"] < MAX_ADDRESS_FAILURES else 1
-        return self._counts[address, hash(attempt)] >= allowed or self._counts[address, "users"] >= MAX_ADDRESS_FAILURES
+        allowed = EACH if self._counts[address, "failures"] < ALL else 1
+        return self._counts[address, hash(attempt)] >= allowed or self._counts[address, "users"] >= ALL
 
     def _start_period_if_due(self) -> None:
         if self._seconds() >= self._period_end:

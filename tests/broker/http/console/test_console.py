@@ -29,7 +29,7 @@ from nebula.broker.http.console.partition_search import PartitionSearcher
 from nebula.broker.http.console.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.http.console.responses.records import SearchLine
 from nebula.broker.http.console.tables import BadRequest
-from nebula.broker.kafka.auth.authentication import MAX_USER_FAILURES, PERIOD_S
+from nebula.broker.kafka.auth.authentication import EACH, PERIOD_S
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.broker.monitoring import node_report
 from nebula.broker.monitoring.event_log import EventLog
@@ -759,7 +759,7 @@ class RightsTests(ConsoleCase):
     def test_guesses(self) -> None:
         """Broken: passwords can be tried here without an end, and nobody hears of it,
         though clients have to wait after ten failures."""
-        for _ in range(MAX_USER_FAILURES):
+        for _ in range(EACH):
             self.assertRaises(CredentialsRequired, self.enter, "alice", "wrong")
         self.assertRaises(CredentialsRequired, self.enter, "alice", "secret")
         self.node.step_on(PERIOD_S)

@@ -112,7 +112,7 @@ class PasswordTests(SynchronousTestCase):
         """If this failed, passwords could be guessed without limit, or other clients would be locked out."""
         clock = Clock()
         failures = authentication.Failures(clock.seconds)
-        for users in (["u"] * authentication.MAX_USER_FAILURES, map(str, range(authentication.MAX_ADDRESS_FAILURES))):
+        for users in (["u"] * authentication.EACH, map(str, range(authentication.ALL))):
             for user in users:
                 self.assertFalse(failures.too_many("here", "u"))
                 failures.count("here", user)
@@ -123,9 +123,9 @@ class PasswordTests(SynchronousTestCase):
     def test_programs_with_old_passwords_lock_out_no_other(self):
         """If this failed, they would lock out every user of their machine, or guessing would be unlimited."""
         failures, guesses = authentication.Failures(Clock().seconds), 0
-        for user in range(authentication.MAX_ADDRESS_FAILURES):
+        for user in range(authentication.ALL):
             self.assertFalse(failures.too_many("here", "admin"))
-            for _ in range(2 * authentication.MAX_ADDRESS_FAILURES):
+            for _ in range(2 * authentication.ALL):
                 guesses += not failures.too_many("here", user)
                 failures.count("here", user)
         self.assertEqual((guesses, failures.too_many("here", "admin")), (190, True))

@@ -111,7 +111,7 @@ class PasswordTests(SynchronousTestCase):
     def test_who_fails_too_often(self) -> None:
         """Broken: somebody tries passwords as fast as the network carries them;
         or one old password locks out a whole machine."""
-        for _ in range(authentication.MAX_USER_FAILURES):
+        for _ in range(authentication.EACH):
             self.code(b"\0alice\0wrong")
         self.assertEqual(self.code(b"\0alice\0secret"), errors.SASL_AUTHENTICATION_FAILED)
         scram = LoginClient(self.node)
@@ -123,7 +123,7 @@ class PasswordTests(SynchronousTestCase):
 
     def test_the_next_password_was_no_guess(self) -> None:
         """Broken: who replaces a password, and uses it before each node has heard of it, is locked out for a minute."""
-        for _ in range(authentication.MAX_USER_FAILURES):
+        for _ in range(authentication.EACH):
             self.code(b"\0alice\0next")
         self.node.submit(credential("alice", "next"))
         self.assertEqual(self.code(b"\0alice\0next"), 0)
@@ -142,7 +142,7 @@ class PasswordTests(SynchronousTestCase):
         """If this failed, it would be accepted, lock out clients with the new one, or allow further guesses."""
         self.set_with_one_salt("oldest", "old", "new", "new")
         for mechanism in ("PLAIN", *HASHES):
-            for _ in range(authentication.MAX_USER_FAILURES):
+            for _ in range(authentication.EACH):
                 self.assertEqual(
                     [self.is_accepted(mechanism, each) for each in ("old", "new", "oldest")], [False, True, False]
                 )

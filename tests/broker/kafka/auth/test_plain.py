@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.http.console.console_users import ConsoleUsers
-from nebula.broker.kafka.auth.authentication import MAX_USER_FAILURES
+from nebula.broker.kafka.auth.authentication import EACH
 from nebula.broker.kafka.auth.passwords import credential
 from nebula.wire import errors
 from tests.broker.kafka.auth.client import AUTHENTICATE, LoginClient, request, use_fast_hashing
@@ -64,13 +64,8 @@ class QueueTests(SynchronousTestCase):
 
     def test_waiting_guesses_are_locked_out(self):
         """If this failed, guesses that arrive together would all be tested."""
-        clients = [
-            *(self.log_in("alice", f"guess{number}") for number in range(3 * MAX_USER_FAILURES)),
-            self.log_in("alice"),
-        ]
-        self.assertEqual(
-            (set(self.finish(clients)), self.hashes), ({errors.SASL_AUTHENTICATION_FAILED}, MAX_USER_FAILURES)
-        )
+        clients = [*(self.log_in("alice", f"guess{number}") for number in range(3 * EACH)), self.log_in("alice")]
+        self.assertEqual((set(self.finish(clients)), self.hashes), ({errors.SASL_AUTHENTICATION_FAILED}, EACH))
 
     def test_only_the_current_password_is_remembered(self):
         """If this failed, a wrong or replaced password would be accepted after one successful login."""
